@@ -11,8 +11,8 @@ ARG RUST=docker.io/library/rust:1.95-slim-bookworm
 FROM ${RUST} AS extension
 # Extra CA certificates for a package proxy.
 ARG CARGO_HTTP_CAINFO
-WORKDIR /compiled
-COPY compiled/ ./
+WORKDIR /native
+COPY src/native/ ./
 # The extension uses Python's stable ABI, so this stage needs no Python.
 RUN PYO3_BUILD_EXTENSION_MODULE=1 PYO3_NO_PYTHON=1 cargo build --release --locked
 
@@ -29,7 +29,7 @@ RUN python3 -m venv /opt/consilium \
  && python3 -m venv /opt/build \
  && /opt/build/bin/pip install --require-hashes -r requirements/build.lock
 COPY . .
-COPY --from=extension /compiled/target/release/libconsilium_compiled.so /extension/
+COPY --from=extension /native/target/release/libconsilium_compiled.so /extension/
 # The build fails if the installed program cannot use the extension.
 RUN CONSILIUM_COMPILED=0 /opt/build/bin/pip wheel --no-deps --no-build-isolation --no-index --wheel-dir /wheels . \
  && /opt/consilium/bin/pip install --no-deps --no-index /wheels/*.whl \

@@ -62,7 +62,7 @@ nav:
       - performance.md
       - internals/
       - CONTRIBUTING.md
-      - compiled/
+      - native/
       - web/
       - tests/
       - Decision records: adr/

@@ -123,8 +123,8 @@ def pages() -> Iterator[Path]:
     """Yield the files that may contain generated tables."""
     yield from sorted(ROOT.glob("*.md"))
     yield from sorted((ROOT / "docs").rglob("*.md"))
-    yield from sorted((ROOT / "applications").glob("*/README.md"))
-    yield from sorted((ROOT / "sdk").glob("*.py"))
+    yield from sorted((ROOT / "src/consilium/applications").glob("*/README.md"))
+    yield from sorted((ROOT / "src/consilium/sdk").glob("*.py"))
 
 
 def rewritten(text: str, path: Path) -> tuple[str, set[str]]:

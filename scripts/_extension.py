@@ -1,4 +1,4 @@
-"""Build the Rust extension in `compiled/` with cargo, for a wheel (`_wheel.py`) or for a checkout (`scripts/compiled`).
+"""Build the Rust extension in `src/native` with cargo, for a wheel (`_wheel.py`) or for a checkout (`scripts/compiled`).
 
 This module uses only the standard library, because it also runs in pip's isolated build environment.
 """
@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
-CRATE: Final = ROOT / "compiled"
+CRATE: Final = ROOT / "src" / "native"
 LIBRARY: Final = Path("ledger", "_native.abi3.so")
-"""The extension's path in the package `consilium`, and in a checkout."""
+"""The extension's path in the package `consilium`."""
 SWITCH: Final = "CONSILIUM_COMPILED"
 """The environment variable that omits the extension (`0`), or makes a missing extension an error (`required`)."""
 CARGO_SETTINGS: Final = {"PYO3_BUILD_EXTENSION_MODULE": "1", "PYO3_NO_PYTHON": "1"}
@@ -97,7 +97,7 @@ def _run(command: list[str], failure: str) -> None:
 
 def main() -> int:
     """Bring the checkout's extension up to date, or remove it. Return the exit status."""
-    library = ROOT / LIBRARY
+    library = ROOT / "src" / "consilium" / LIBRARY
     stamp, digest = library.with_suffix(".stamp"), source_digest()
     if is_wanted() and library.is_file() and stamp.is_file() and stamp.read_text() == digest:
         return 0

@@ -19,7 +19,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 WEB = ROOT / "web"
-APPLICATIONS = ROOT / "applications"
+APPLICATIONS = ROOT / "src/consilium/applications"
 BUILT = ROOT / "node" / "portal" / "built"
 INSTALLED = Path("node_modules", "installed.json")
 """A copy of the lock file that the installed packages came from."""

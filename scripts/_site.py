@@ -24,8 +24,8 @@ from consilium.appkit import plugins
 ROOT: Final = Path(__file__).resolve().parents[1]
 OUTSIDE_DOCS: Final = (
     "*.md",
-    "applications/**/README.md",
-    "compiled/README.md",
+    "src/consilium/applications/**/README.md",
+    "src/native/README.md",
     "tests/scenarios/README.md",
     "web/portal/README.md",
 )
@@ -69,7 +69,9 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
 
 
 def _site_path(source: str) -> str:
-    return "index.md" if source == "README.md" else source.removeprefix("docs/")
+    if source == "README.md":
+        return "index.md"
+    return source.removeprefix("docs/").removeprefix("src/").removeprefix("consilium/")
 
 
 @cache

@@ -39,10 +39,10 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
         if one.name not in ("applications", "__pycache__"):
             (package / one.name).symlink_to(one.resolve())
     hidden = shutil.ignore_patterns("__pycache__")
-    shutil.copytree(PROJECT / "applications", package / "applications", ignore=hidden)
+    shutil.copytree(PROJECT / "src/consilium/applications", package / "applications", ignore=hidden)
     # Page names and demo roles are global, so the copy has no reception desk.
     desk = shutil.ignore_patterns("__pycache__", "portal", "*reception*")
-    shutil.copytree(PROJECT / "applications" / source, package / "applications" / name, ignore=desk)
+    shutil.copytree(PROJECT / "src/consilium/applications" / source, package / "applications" / name, ignore=desk)
     for path in (package / "applications" / name).rglob("*"):
         if path.is_file():
             text = path.read_text(encoding="utf-8").replace(source, name)

@@ -56,7 +56,7 @@ def application(name: str) -> str:
 def application_names() -> str:
     """Return a table of the applications, with their summaries and links."""
     rows = [
-        (f"[{name}](/applications/{name}/README.md)", prose(plugins.summary(name)))
+        (f"[{name}](/src/consilium/applications/{name}/README.md)", prose(plugins.summary(name)))
         for name in plugins.names()
     ]
     return table(("application", "purpose"), rows)

@@ -48,12 +48,17 @@ class Finding(NamedTuple):
     problem: str
 
 
+def package_folder(name: str) -> Path:
+    """Return the real folder of a package of `consilium`, which for four packages is at the top level."""
+    return (PROJECT / "src" / "consilium" / name).resolve()
+
+
 def product_files(*floors: str) -> list[Path]:
     """Every Python file on the floors (all floors when none is named), sorted; applications' tests are none of it."""
     return sorted(
         path
         for floor in floors or FLOORS
-        for path in (PROJECT / floor).rglob("*.py")
+        for path in package_folder(floor).rglob("*.py")
         if not {"__pycache__", "tests"} & {*path.parts[len(PROJECT.parts) :]}
     )
 

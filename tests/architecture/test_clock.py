@@ -14,7 +14,7 @@ READS_CLOCK = re.compile(
     r"|datetime\.(datetime|date)\.(now|utcnow|today)"
 )
 # `start_time` runs before a command imports anything, and the clock module would load asyncio for every help page.
-CLOCK_READERS = (PROJECT / "runtime" / "clock.py", PROJECT / "appkit" / "cli" / "start_time.py")
+CLOCK_READERS = (PROJECT / "src/consilium/runtime" / "clock.py", PROJECT / "src/consilium/appkit" / "cli" / "start_time.py")
 # These functions read the clock if the call has at most this many arguments.
 DEFAULTS_TO_NOW = {
     "time.gmtime": 0,

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PLACES = (ROOT / "web" / "portal", *sorted((ROOT / "applications").glob("*/portal")))
+PLACES = (ROOT / "web" / "portal", *sorted((ROOT / "src/consilium/applications").glob("*/portal")))
 ALL = """
 const files = JSON.parse(process.argv[1]);
 const texts = {};

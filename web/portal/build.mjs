@@ -16,7 +16,7 @@ const here = import.meta.dirname;
 const folder = resolve(process.argv[2]);
 const made = `${folder}.new`;
 
-const { plugin, workers: theirs } = await applicationsIn(resolve(process.argv[3] ?? join(here, "..", "..", "applications"))).catch((error) => {
+const { plugin, workers: theirs } = await applicationsIn(resolve(process.argv[3] ?? join(here, "..", "..", "src", "consilium", "applications"))).catch((error) => {
   console.error(error.message);
   process.exit(1);
 });

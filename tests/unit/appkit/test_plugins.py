@@ -39,7 +39,7 @@ def start_up():
 
 def test_every_bundled_application_has_a_manifest_and_an_entry_point():
     project = tomllib.loads((PROJECT / "pyproject.toml").read_text("utf-8"))["project"]
-    folders = [path.parent.name for path in PROJECT.glob("applications/*/__init__.py")]
+    folders = [path.parent.name for path in PROJECT.glob("src/consilium/applications/*/__init__.py")]
     assert project["entry-points"][discovery.ENTRY_POINT_GROUP] == {
         name: f"consilium.applications.{name}.manifest:APPLICATION" for name in folders
     }

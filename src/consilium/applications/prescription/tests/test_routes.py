@@ -1,0 +1,347 @@
+"""A practice's and a pharmacy's systems prescribe and dispense through their gateways."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import json
+import os
+import re
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from msgspec.structs import replace
+from playwright.async_api import expect
+
+from consilium.applications.prescription import client
+from consilium.applications.prescription.formats import orders
+from consilium.applications.prescription.model.document import Text
+from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
+from consilium.client.operations.identity import sessions
+from consilium.client.wallet import Wallet
+from consilium.contracts.kernel.calendar import DAY_MS
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_gateway import LOCAL_POLL, gateway_of
+from tests.portal.at_work import log_in
+from tests.portal.conftest import (
+    browser_program as browser_program,
+    portal_is_built as portal_is_built,
+    visitor as visitor,
+)
+from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
+
+pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
+
+DATA = Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).parents[6] / "shared" / "data"))
+PUBLISHED = DATA / "formats" / "prescriptions"
+DRAFT, DISPENSE = "/fhir/MedicationRequest/$draft", "/fhir/MedicationDispense/$dispense"
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def town(portal_is_built: None) -> AsyncIterator[Any]:
+    async with (
+        LocalCluster(4) as cluster,
+        gateway_of(cluster, 0) as practice,
+        gateway_of(cluster, 1) as pharmacy,
+    ):
+        ehr = await practice.service("prescription.prescribe", scope="system/*.cruds")
+        counter = await pharmacy.service("prescription.dispense", scope="system/*.rs")
+        board, until_ms = cluster.session(3), cluster.session(3).clock_ms + 365 * DAY_MS
+        await asyncio.gather(
+            *(
+                client.accredit(board, who, task, until_ms)
+                for index, caller, task in ((0, ehr, "prescribe"), (1, counter, "dispense"))
+                for who in (cluster.session(index).identity, caller.wallet.identity)
+            )
+        )
+        ada = await practice.patient("Ada", "Lovelace")
+        yield SimpleNamespace(
+            cluster=cluster,
+            practice=practice,
+            pharmacy=pharmacy,
+            ehr=ehr,
+            counter=counter,
+            ada=ada,
+            session=cluster.session(0),
+        )
+
+
+async def drafted(town: Any, **given: Any) -> dict[str, Any]:
+    reply = await town.ehr.post(DRAFT, parameters(request=order(town.ada, town.session.clock_ms), **given))
+    assert reply.status == 201, reply.text
+    return of_type(reply.json, "Task")[0]
+
+
+async def signed(town: Any, task: dict[str, Any]) -> str:
+    reply = await town.ehr.post(
+        f"/fhir/Task/{task['id']}/$sign", signature(task, town.ehr.wallet, town.session.chain_id)
+    )
+    assert (reply.status, reply.json.get("status"), "chart rejected" in reply.text) == (
+        200,
+        "ready",
+        False,
+    ), reply.text
+    await town.cluster.wait_level()
+    return reply.json["identifier"][0]["value"]
+
+
+async def status(town: Any, task: dict[str, Any]) -> str:
+    await town.cluster.wait_level()
+    return (await town.ehr.get(f"/fhir/Task/{task['id']}/$status")).json["status"]
+
+
+async def chart(reader: Any, patient: bytes, kind: str, count: int) -> list[dict[str, Any]]:
+    async def search() -> list[dict[str, Any]]:
+        return of_type((await reader.get(f"/fhir/{kind}?patient={patient.hex()}")).json, kind)
+
+    return await LOCAL_POLL.poll(search, lambda found: len(found) >= count)
+
+
+async def test_a_draft_stays_a_draft_until_the_doctors_own_key_signs_it(town: Any) -> None:
+    request = order(town.ada, town.session.clock_ms)
+    first, again = [await town.ehr.post(DRAFT, request) for _ in range(2)]
+    (task,) = of_type(first.json, "Task")
+    assert (first.status, again.status, of_type(again.json, "Task")[0]["id"]) == (201, 200, task["id"])
+    assert (task["status"], task["for"], "identifier" in task) == (
+        "draft",
+        {"display": "Ada Lovelace"},
+        False,
+    )
+    assert task["id"] in [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json]
+
+    chain, path = town.session.chain_id, f"/fhir/Task/{task['id']}/$sign"
+    session_key = Wallet.create("session", "practitioner")
+    await sessions.begin(
+        town.session, town.ehr.wallet.identity, session_key, town.session.clock_ms + 3_600_000
+    )
+    await town.cluster.wait_level()
+    for body in (
+        parameters(text=task["input"][0]["valueBase64Binary"]),
+        signature(task, town.counter.wallet, chain),
+        signature(task, town.session.wallet, chain),
+        signature(task, session_key, chain),
+        signature(await drafted(town), town.ehr.wallet, chain),
+    ):
+        refused = await town.ehr.post(path, body)
+        assert (refused.status, refused.code) == (422, "prescription.not_signed"), refused.text
+    assert await status(town, task) == "draft"
+
+    assert await signed(town, task) == await signed(town, task)
+    assert await status(town, task) == "ready"
+    assert task["id"] not in [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json]
+    duplicate = await town.ehr.post(DRAFT, request | {"note": [{"text": "Sent again."}]})
+    assert (duplicate.status, duplicate.code) == (409, "prescription.duplicate_order")
+
+
+async def test_a_pharmacy_dispenses_each_part_once(town: Any) -> None:
+    task = await drafted(town)
+    token = await signed(town, task)
+    fetched = (await town.counter.post("/fhir/Task/$fetch", parameters(token=token))).json
+    assert "Amoxicillin 500 mg" in of_type(fetched, "Task")[0]["description"]
+    assert (
+        json.loads(base64.b64decode(of_type(fetched, "Binary")[0]["data"]))["subject"]["display"]
+        == "Ada Lovelace"
+    )
+    for _ in range(2):
+        accepted = await town.counter.post("/fhir/Task/$accept", parameters(token=token))
+        assert of_type(accepted.json, "Task")[0]["status"] == "in-progress"
+    await town.cluster.wait_level()
+    assert (await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")).code == "prescription.with_a_pharmacy"
+
+    def part(count: int) -> dict[str, Any]:
+        dispense = {"resourceType": "MedicationDispense", "id": "d1", "status": "completed"}
+        product = {"medicationCodeableConcept": {"text": "Amoxicillin 500 mg"}}
+        return parameters(
+            token=token, dispense=dispense | product | {"quantity": {"value": count, "unit": "capsule"}}
+        )
+
+    replies = await asyncio.gather(*(town.counter.post(DISPENSE, part(5)) for _ in range(3)))
+    assert [len(of_type(one.json, "MedicationDispense")) for one in replies] == [1, 1, 1], replies[0].text
+    assert (await town.counter.post(DISPENSE, part(6))).code == "prescription.given_already"
+    too_much = await town.counter.post(
+        DISPENSE, parameters(token=token, quantity={"value": 16}), key="too much"
+    )
+    assert too_much.code == "prescription.more_than_prescribed"
+    for _ in range(2):
+        reply = await town.counter.post(
+            DISPENSE, parameters(token=token, quantity={"value": 5}), key="second"
+        )
+        assert [one["valueQuantity"]["value"] for one in of_type(reply.json, "Task")[0]["output"]] == [10, 10]
+    await town.counter.post(DISPENSE, parameters(token=token))
+    assert await status(town, task) == "completed"
+
+
+async def test_a_repeated_request_does_not_dispense_a_refill(town: Any) -> None:
+    refills = {"quantity": {"value": 20, "unit": "capsule"}, "numberOfRepeatsAllowed": 2}
+    reply = await town.ehr.post(DRAFT, order(town.ada, town.session.clock_ms, dispenseRequest=refills))
+    body = parameters(token=await signed(town, of_type(reply.json, "Task")[0]))
+    first, again = [await town.counter.post(DISPENSE, body) for _ in range(2)]
+    assert (first.status, again.status, "Idempotency-Key" in again.text) == (200, 409, True), again.text
+    refill = await town.counter.post(DISPENSE, body, key="refill")
+    assert [one["valueQuantity"]["value"] for one in of_type(refill.json, "Task")[0]["output"]] == [40, 20]
+
+
+async def test_a_changed_order_cancels_its_earlier_draft(town: Any) -> None:
+    request = order(town.ada, town.session.clock_ms)
+    with_chart = parameters(request=request, chart=True)
+    (first,) = of_type((await town.ehr.post(DRAFT, with_chart)).json, "Task")
+    changed = await town.ehr.post(DRAFT, request)
+    assert f"Task/{first['id']} was an earlier draft" in changed.text
+    (second,) = of_type(changed.json, "Task")
+    refused = await town.ehr.post(
+        f"/fhir/Task/{first['id']}/$sign", signature(first, town.ehr.wallet, town.session.chain_id)
+    )
+    assert refused.code == "prescription.cancelled"
+
+    late_retry = await town.ehr.post(DRAFT, with_chart)
+    assert (late_retry.status, of_type(late_retry.json, "Task")[0]["status"]) == (200, "cancelled")
+    assert await status(town, second) == "draft"
+    assert (await town.ehr.post(DRAFT, with_chart, key="again")).status == 201
+    assert [await status(town, one) for one in (first, second)] == ["draft", "cancelled"]
+
+
+async def test_the_status_operation_updates_the_chart(town: Any) -> None:
+    emmy = await town.practice.patient("Emmy", "Noether")
+    own = SimpleNamespace(**vars(town) | {"ada": emmy})
+    task = await drafted(own, chart=True)
+    await town.counter.post(DISPENSE, parameters(token=await signed(own, task)))
+    assert await status(town, task) == "completed"
+    entries = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, emmy, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in entries] == ["completed"]
+
+
+async def test_only_a_patient_who_agrees_gets_chart_entries(town: Any) -> None:
+    grace = await town.practice.patient("Grace", "Hopper")
+    own = SimpleNamespace(**vars(town) | {"ada": grace})
+    await signed(own, await drafted(own))
+    task = await drafted(own, chart=True)
+    assert await chart(town.ehr, grace, "MedicationRequest", 0) == []
+    token = await signed(own, task)
+    (entry,) = await chart(town.ehr, grace, "MedicationRequest", 1)
+    assert (entry["status"], entry["medicationCodeableConcept"]["text"]) == ("active", "Amoxicillin 500 mg")
+    assert token not in json.dumps(entry)
+
+    reply = await town.counter.post(
+        DISPENSE, parameters(token=token, quantity={"value": 5}, chart=True), key="k"
+    )
+    assert (reply.status, "chart rejected" in reply.text) == (200, False), reply.text
+    (dispensed,) = await chart(town.counter, grace, "MedicationDispense", 1)
+    assert dispensed["quantity"]["value"] == 5
+    assert dispensed["authorizingPrescription"][0]["identifier"] == entry["identifier"][0]
+
+    await town.cluster.wait_level()
+    for _ in range(2):
+        cancelled = await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")
+        assert (cancelled.json.get("status"), cancelled.json.get("note")) == ("cancelled", None), (
+            cancelled.text
+        )
+    statuses = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, grace, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in statuses] == ["stopped"]
+
+
+async def test_cancelling_by_token_updates_the_chart(town: Any) -> None:
+    mary = await town.practice.patient("Mary", "Somerville")
+    own = SimpleNamespace(**vars(town) | {"ada": mary})
+    token = await signed(own, await drafted(own, chart=True))
+    assert [one["status"] for one in await chart(town.ehr, mary, "MedicationRequest", 1)] == ["active"]
+    cancelled = await town.ehr.post("/fhir/MedicationRequest/$cancel", parameters(token=token))
+    assert (cancelled.status, "chart rejected" in cancelled.text) == (200, False), cancelled.text
+    entries = await LOCAL_POLL.poll(
+        lambda: chart(town.ehr, mary, "MedicationRequest", 1), lambda found: found[0]["status"] != "active"
+    )
+    assert [one["status"] for one in entries] == ["cancelled"]
+
+
+async def test_a_cancelled_draft_or_prescription_cannot_be_used(town: Any) -> None:
+    task = await drafted(town)
+    assert (await town.ehr.post(f"/fhir/Task/{task['id']}/$cancel")).json["status"] == "cancelled"
+    refused = await town.ehr.post(
+        f"/fhir/Task/{task['id']}/$sign", signature(task, town.ehr.wallet, town.session.chain_id)
+    )
+    assert refused.code == "prescription.cancelled"
+    token = await signed(town, await drafted(town))
+    assert (await town.counter.post("/fhir/MedicationRequest/$cancel", parameters(token=token))).status == 403
+    for _ in range(2):
+        cancelled = await town.ehr.post("/fhir/MedicationRequest/$cancel", parameters(token=token))
+        assert of_type(cancelled.json, "Task")[0]["status"] == "cancelled", cancelled.text
+    await town.cluster.wait_level()
+    assert (await town.counter.post(DISPENSE, parameters(token=token))).code == "prescription.cancelled"
+
+
+async def test_bad_input_names_its_element_and_stores_nothing(town: Any) -> None:
+    before, now_ms = (await town.ehr.get("/apps/prescription/drafts")).json, town.session.clock_ms
+    stranger = order(town.ada, now_ms, subject={"display": "A Stranger"})
+    for caller, path, body, element in (
+        (town.ehr, DRAFT, order(town.ada, now_ms, doNotPerform=True), "doNotPerform"),
+        (town.ehr, DRAFT, order(town.ada, now_ms, dispenseRequest={}), "dispenseRequest.quantity"),
+        (town.ehr, DRAFT, parameters(request=stranger, chart=True), "chart"),
+        (town.ehr, DRAFT, parameters(request=stranger, colour="red"), "colour"),
+        (town.ehr, "/fhir/Task/unknown/$sign", parameters(text="not base64"), "text"),
+        (town.counter, "/fhir/Task/$fetch", parameters(token="/etc/hostname"), "token"),
+        (town.counter, DISPENSE, parameters(), "token"),
+    ):
+        reply = await caller.post(path, body)
+        assert reply.status in (400, 422), reply.text
+        assert element in reply.json["issue"][0]["details"]["text"], reply.text
+    assert [one["id"] for one in (await town.ehr.get("/apps/prescription/drafts")).json] == [
+        one["id"] for one in before
+    ]
+    assert (await town.ehr.get("/fhir/Task/unknown/$status")).status == 404
+    assert (await town.counter.post(DRAFT, order(town.ada, now_ms))).code == "gateway.no_permission"
+
+
+async def test_the_doctor_signs_a_draft_in_the_portal(town: Any, visitor: Visitor, tmp_path: Path) -> None:
+    await town.practice.person(doctor := town.ehr.wallet, "prescription.prescriber")
+    request = order(town.ada, town.session.clock_ms, medicationCodeableConcept={"text": "Cefalexin 250 mg"})
+    (task,) = of_type((await town.ehr.post(DRAFT, request)).json, "Task")
+    await log_in(visitor, town.cluster, 0, doctor.label)
+    await visitor.turn_to("prescribe")
+    page, file = visitor.page, tmp_path / "doctor.wallet"
+    await expect(waiting := page.get_by_role("button", name="Ada Lovelace: Cefalexin 250 mg")).to_be_visible()
+    await visitor.look("prescribe-drafts")
+    await waiting.click()
+    await asyncio.to_thread(file.write_bytes, doctor.sealed(PASSPHRASE, CHEAP))
+    await page.locator("input[type=file]").set_input_files(file)
+    await page.locator("input[type=password]").fill(PASSPHRASE)
+    await page.keyboard.press("Enter")
+    token = await page.locator("p.slip").inner_text()
+    assert await status(town, task) == "ready"
+    assert "Cefalexin" in (await town.counter.post("/fhir/Task/$fetch", parameters(token=token))).text
+
+
+@pytest.mark.skipif(not PUBLISHED.is_dir(), reason="set CONSILIUM_TEST_DATA to the folder of test data")
+async def test_published_prescriptions_are_drafted_as_the_command_reads_them(
+    town: Any, tmp_path: Path
+) -> None:
+    count, today = 0, datetime.fromtimestamp(town.session.clock_ms / 1_000, UTC).date().isoformat()
+    for name in json.loads((PUBLISHED / "expected.json").read_text())["files"]:
+        # The published orders have expired.
+        raw = re.sub(rb"20[12][0-9]-[01][0-9]-[0-3][0-9]", today.encode(), (PUBLISHED / name).read_bytes())
+        (file := tmp_path / Path(name).name).write_bytes(raw)
+        reply = await town.ehr.post(DRAFT, raw, content_type=f"application/fhir+{name.rpartition('.')[2]}")
+        try:
+            expected = await orders.ordered(town.session, file, "", None, None)
+        except Refused as refusal:
+            assert (name, reply.code) == (name, refusal.code)  # noqa: PT017
+            continue
+        assert reply.status in (200, 201), f"{name}: {reply.text}"
+        drafts = [
+            base64.b64decode(one["input"][0]["valueBase64Binary"]) for one in of_type(reply.json, "Task")
+        ]
+        texts = [codec.decode(one, Text, 2**24) for one in drafts]
+        assert [(replace(one.prescription, bundle=b""), one.limits) for one in texts] == [
+            (replace(one.prescription, bundle=b""), one.limits) for one in expected
+        ], name
+        count += 1
+    assert count >= 15
