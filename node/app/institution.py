@@ -33,7 +33,6 @@ from consilium.node.custody.local_reads.committer import ReadingsCommitter
 from consilium.node.custody.local_reads.log import OwnReadingLog
 from consilium.node.custody.local_reads.service import LocalReadService
 from consilium.node.custody.resharing.service import RepairPolicy
-from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
 from consilium.node.services.claimed_accounts import ClaimedAccounts
@@ -46,6 +45,7 @@ from consilium.node.services.private_data.forwarding import PrivateDataForwarder
 from consilium.node.services.private_data.service import PrivateDataService
 from consilium.node.services.private_data.sweep import PrivateDataSweep
 from consilium.node.services.staff_directory.service import StaffDirectory
+from consilium.node.services.submitter import Submitter
 from consilium.storage.chain import ChainStore
 
 

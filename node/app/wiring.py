@@ -67,7 +67,6 @@ from consilium.node.membership.keys import node_key
 from consilium.node.membership.keys.expiry import ExpiryWatch
 from consilium.node.membership.licences import LicenceWatch
 from consilium.node.mempool.signatures import Checker
-from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.messages import LIMITS, Kind, Tip
 from consilium.node.peers.port import BulkLane
@@ -97,6 +96,7 @@ from consilium.node.services.proxy.forwarding import KINDS as CALL_KINDS, PASSES
 from consilium.node.services.relay.service import RelayService
 from consilium.node.services.signaling.relays import RelayServers
 from consilium.node.services.signaling.service import SignalingService
+from consilium.node.services.submitter import Submitter
 from consilium.node.stores.backup import backup
 from consilium.node.stores.disk import OpenStores, note_contradiction, open_stores
 from consilium.node.stores.housekeeping import Housekeeper

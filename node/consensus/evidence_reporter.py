@@ -17,7 +17,7 @@ from consilium.contracts.network import ballot
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
 from consilium.node.consensus.executor import Executor
-from consilium.node.mempool.submitter import Submitter
+from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.runtime.retry import Retry
 
 QUEUED_MAX: Final = 64
@@ -74,7 +74,7 @@ class EvidenceReporter:
         self,
         key: bytes,
         queue: EvidenceQueue,
-        submitter: Submitter,
+        submitter: InstitutionSubmitter,
         executor: Executor,
         turn_s: float = TURN_S,
         pause_s: float = PAUSE_S,

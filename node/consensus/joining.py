@@ -15,9 +15,8 @@ from consilium.contracts.registry import operation
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.transaction import Operation
 from consilium.node.consensus.executor import Executor
-from consilium.node.consensus.ports import BlockSynchroniser
+from consilium.node.consensus.ports import BlockSynchroniser, InstitutionSubmitter
 from consilium.node.consensus.restart import Restart
-from consilium.node.mempool.submitter import Submitter
 
 PAUSE_S: Final = 1.0
 
@@ -30,7 +29,7 @@ class Joining:
     def __init__(
         self,
         key: SigningKey,
-        submitter: Submitter,
+        submitter: InstitutionSubmitter,
         executor: Executor,
         synchroniser: BlockSynchroniser,
         restart: Restart,

@@ -1,4 +1,4 @@
-"""The interfaces that consensus needs from its host: a clock, the mesh, block synchronisation and a vote log."""
+"""The interfaces that consensus needs from its host: a clock, the mesh, synchronisation, a vote log and a submitter."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Protocol
 from consilium.consensus.io import Now
 from consilium.consensus.promise import Promise
 from consilium.ledger.batch import VerifiedBatch
+from consilium.ledger.transaction import Operation
 from consilium.p2p.frame import Lane
 
 
@@ -45,3 +46,16 @@ class VoteLogPersister(Protocol):
     """Persists vote log entries. It blocks, so call it in a thread."""
 
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None: ...
+
+
+class InstitutionSubmitter(Protocol):
+    """Signs and submits operations for this node's institution, so that the kernel never holds its wallet."""
+
+    @property
+    def institution(self) -> bytes:
+        """The 16-byte id of the institution."""
+        ...
+
+    async def submit(self, operation: Operation) -> str:
+        """Submit one operation and wait for its commit. Return "ok" or the error code."""
+        ...

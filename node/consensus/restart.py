@@ -46,8 +46,12 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.decided_blocks import nothing_held
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.inbox import Inbox
-from consilium.node.consensus.ports import BlockSynchroniser, MeshSender, VoteLogPersister
-from consilium.node.mempool.submitter import Submitter
+from consilium.node.consensus.ports import (
+    BlockSynchroniser,
+    InstitutionSubmitter,
+    MeshSender,
+    VoteLogPersister,
+)
 from consilium.node.peers.messages import Kind
 from consilium.p2p.frame import Lane
 from consilium.storage.chain import ChainStore
@@ -87,7 +91,7 @@ class Restart:
         inbox: Inbox,
         synchroniser: BlockSynchroniser,
         keeper: VoteLogPersister,
-        submitter: Submitter | None,
+        submitter: InstitutionSubmitter | None,
     ) -> None:
         self._key = key
         self._validates = validates
@@ -257,7 +261,7 @@ class Restart:
             store.validators(store.header(store.tip.height).validators_hash),
         )
 
-    async def _end_silence(self, verdict: Verdict, submitter: Submitter) -> None:
+    async def _end_silence(self, verdict: Verdict, submitter: InstitutionSubmitter) -> None:
         returned = operation("governance.returned", ballot.Returned(self._key))
         while (context := self._executor.context).height < verdict.floor:
             if context.height > verdict.top and self._key in context.validators:

@@ -20,7 +20,7 @@ from consilium.contracts.registry import Rulebook, operation
 from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
-from consilium.node.mempool.submitter import Submitter
+from consilium.node.consensus.ports import InstitutionSubmitter
 
 LOOK_S: Final = 2.0
 SILENT_BEFORE_MS: Final = 60_000
@@ -46,7 +46,7 @@ class RuleWatch:
         state: Callable[[], StateReader],
         tip_ms: Callable[[], int],
         validators: Callable[[], ValidatorSet],
-        submitter: Submitter | None,
+        submitter: InstitutionSubmitter | None,
         stop_voting: Callable[[], None],
         look_s: float = LOOK_S,
     ) -> None:

@@ -28,9 +28,9 @@ from consilium.node.custody.release_reporter import ReleaseReporter
 from consilium.node.custody.replication import KINDS as ENVELOPE_KINDS, FreshnessCheck, Replicator
 from consilium.node.custody.resharing.exchange import KINDS as REPAIR_KINDS
 from consilium.node.custody.resharing.service import Repair, RepairPolicy
-from consilium.node.mempool.submitter import Submitter
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
+from consilium.node.services.submitter import Submitter
 from consilium.runtime.clock import monotonic_s
 from consilium.storage.kv import KeyValue
 from consilium.storage.pending_attestations import PendingErasures

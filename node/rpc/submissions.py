@@ -35,7 +35,7 @@ after submitting.
 
 
 class Submissions:
-    """Implements `node.mempool.submitter.TransactionAdmission` for clients and the node itself. Use it from
+    """Implements `node.services.submitter.TransactionAdmission` for clients and the node itself. Use it from
     one event loop."""
 
     def __init__(

@@ -33,9 +33,9 @@ from consilium.node.consensus.joining import Joining
 from consilium.node.consensus.membership import may_change_members
 from consilium.node.consensus.restart import KINDS, Restart
 from consilium.node.mempool.pool import Mempool, MempoolLimits
-from consilium.node.mempool.submitter import SUBMIT_TIMEOUT_S, Submitter
 from consilium.node.peers.messages import Kind, Tip
 from consilium.node.peers.port import BulkLane
+from consilium.node.services.submitter import SUBMIT_TIMEOUT_S, Submitter
 from consilium.node.stores.promises import (
     VoteLogWriter,
     recall,

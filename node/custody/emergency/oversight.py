@@ -26,7 +26,7 @@ from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
 from consilium.node.custody.emergency.summaries import SummaryService
-from consilium.node.mempool.submitter import Submitter
+from consilium.node.services.submitter import Submitter
 from consilium.storage.height import Tip
 
 LOOK_S: Final = 2.0

@@ -24,7 +24,7 @@ from consilium.ledger.merkle import merkle_root
 from consilium.ledger.state import StateReader
 from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
-from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.node.services.submitter import OperationSubmitter
 
 LOOK_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000

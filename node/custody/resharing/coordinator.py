@@ -33,7 +33,7 @@ from consilium.node.custody.resharing.messages import (
     StageRequest,
     Step,
 )
-from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.node.services.submitter import OperationSubmitter
 
 SHARINGS_BYTES_MAX: Final = 13_000
 """The part of an operation's body that is left for the new sharings, beside 16 custodians and their confirmations."""

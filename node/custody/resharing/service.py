@@ -40,8 +40,8 @@ from consilium.node.custody.resharing.messages import (
 )
 from consilium.node.custody.resharing.report import RepairReport, report
 from consilium.node.custody.resharing.survey import DELIVERY_S, Survey
-from consilium.node.mempool.submitter import OperationSubmitter
 from consilium.node.peers.port import Peers
+from consilium.node.services.submitter import OperationSubmitter
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore

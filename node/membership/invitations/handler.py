@@ -21,7 +21,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis.ceremony import add_peers
 from consilium.node.membership.invitations.invitee_store import Arrival, Ending, InvitationStore, Visitor
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
-from consilium.node.mempool.submitter import OperationSubmitter
+from consilium.node.services.submitter import OperationSubmitter
 from consilium.p2p.invitees import VISITORS_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
 

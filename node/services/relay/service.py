@@ -35,8 +35,8 @@ from consilium.ledger.transaction import (
     transaction_id,
 )
 from consilium.node.consensus.executor import Executor
-from consilium.node.mempool.submitter import TransactionAdmission
 from consilium.node.services.relay.api import RelayedOperation
+from consilium.node.services.submitter import TransactionAdmission
 from consilium.runtime.rate_limit import RateLimiter
 from consilium.runtime.retry import RetryLater
 from consilium.runtime.threads import Bulkhead

@@ -19,7 +19,7 @@ from consilium.node.consensus.evidence_reporter import (
     EvidenceQueue,
     EvidenceReporter,
 )
-from consilium.node.mempool.submitter import Submitter
+from consilium.node.services.submitter import Submitter
 from consilium.testkit.memory.chain import ChainHarness, HostedNode, contradiction, until
 from consilium.testkit.memory.service import running
 

@@ -25,8 +25,8 @@ from consilium.node.custody.release_reporter import (
     GATHER_S,
     ReleaseReporter,
 )
-from consilium.node.mempool.submitter import Submitter
 from consilium.node.rpc.status import UNTOLD_LONG_MS
+from consilium.node.services.submitter import Submitter
 from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal, ReleaseKey, ReleaseNote
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
