@@ -1,4 +1,4 @@
-"""Build the Rust extension in `src/native` with cargo, for a wheel (`_wheel.py`) or for a checkout (`scripts/compiled`).
+"""Build the Rust extension in `src/native`, for a wheel (`_wheel.py`) or for a checkout (`scripts/compiled`).
 
 This module uses only the standard library, because it also runs in pip's isolated build environment.
 """

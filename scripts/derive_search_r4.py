@@ -30,7 +30,7 @@ from typing import Any
 
 from consilium.formats.fhir import definitions
 
-OUTPUT = Path(__file__).parent.parent / "src/consilium/gateway" / "search"
+OUTPUT = Path(__file__).parent.parent / "src" / "consilium" / "gateway" / "search"
 COMMON = "Resource"
 REFERRED_TO = (
     "Device",

@@ -42,7 +42,9 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
     shutil.copytree(PROJECT / "src/consilium/applications", package / "applications", ignore=hidden)
     # Page names and demo roles are global, so the copy has no reception desk.
     desk = shutil.ignore_patterns("__pycache__", "portal", "*reception*")
-    shutil.copytree(PROJECT / "src/consilium/applications" / source, package / "applications" / name, ignore=desk)
+    shutil.copytree(
+        PROJECT / "src" / "consilium" / "applications" / source, package / "applications" / name, ignore=desk
+    )
     for path in (package / "applications" / name).rglob("*"):
         if path.is_file():
             text = path.read_text(encoding="utf-8").replace(source, name)

@@ -3,7 +3,9 @@
 import json
 from pathlib import Path
 
-DEFINITIONS = json.loads((Path(__file__).parents[1] / "src/consilium/formats/fhir/fhir_r4.json").read_text("utf-8"))
+DEFINITIONS = json.loads(
+    (Path(__file__).parents[1] / "src/consilium/formats/fhir/fhir_r4.json").read_text("utf-8")
+)
 TYPES = DEFINITIONS["types"]
 RESOURCES = [name for name, type_ in TYPES.items() if type_["kind"] == "resource" and not type_["abstract"]]
 PRIMITIVES = {

@@ -83,7 +83,10 @@ def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(
     assert files - {name for _, name in found} == set()
 
     folders = {folder.name for tier, name in found if tier == "default" for folder in Path(name).parents}
-    packages = [*PROJECT.glob("src/consilium/*/__init__.py"), *PROJECT.glob("src/consilium/applications/*/__init__.py")]
+    packages = [
+        *PROJECT.glob("src/consilium/*/__init__.py"),
+        *PROJECT.glob("src/consilium/applications/*/__init__.py"),
+    ]
     assert len(packages) > 20
     assert {package.parent.name for package in packages} - folders == set()
 

@@ -17,6 +17,8 @@ from typing import NamedTuple
 from consilium.appkit import contract_digests, plugins
 
 PROJECT = Path(__file__).resolve().parent.parent.parent
+PACKAGE = PROJECT / "src" / "consilium"
+"""The folder of all packages. It links to the four that are at the top level."""
 FLOORS = (
     "ledger",
     "runtime",
@@ -48,17 +50,12 @@ class Finding(NamedTuple):
     problem: str
 
 
-def package_folder(name: str) -> Path:
-    """Return the real folder of a package of `consilium`, which for four packages is at the top level."""
-    return (PROJECT / "src" / "consilium" / name).resolve()
-
-
 def product_files(*floors: str) -> list[Path]:
     """Every Python file on the floors (all floors when none is named), sorted; applications' tests are none of it."""
     return sorted(
         path
         for floor in floors or FLOORS
-        for path in package_folder(floor).rglob("*.py")
+        for path in (PACKAGE / floor).rglob("*.py")
         if not {"__pycache__", "tests"} & {*path.parts[len(PROJECT.parts) :]}
     )
 

@@ -40,7 +40,7 @@ def test_all_product_code() -> None:
 def test_one_module_alone_believes_what_a_process_found_of_signatures() -> None:
     """Whoever calls `verify_found` makes a `Verified` of its own word."""
     named = [
-        path.relative_to(rules.PROJECT).as_posix()
+        path.relative_to(rules.PACKAGE).as_posix()
         for path in rules.product_files()
         if "verify_found" in path.read_text(encoding="utf-8")  # few are worth parsing
         and any(

@@ -13,7 +13,7 @@ from consilium.appkit import contract_digests, plugins
 from consilium.cli.error_catalogue import MODULES, load_all
 from consilium.contracts.kernel.operation import Refusal
 from scripts.tables.handlers import outcomes
-from tests.architecture.rules import FLOORS, PROJECT, agreed_files, parse, product_files
+from tests.architecture.rules import FLOORS, PACKAGE, agreed_files, parse, product_files
 from tests.tables import for_each
 
 CODE = re.compile(r"[a-z][a-z0-9_]*\.[a-z][a-z0-9_]*")
@@ -34,7 +34,7 @@ SOURCES = {
 
 
 def _module_name(path):
-    return ".".join(("consilium", *path.relative_to(PROJECT).with_suffix("").parts)).removesuffix(".__init__")
+    return ".".join(("consilium", *path.relative_to(PACKAGE).with_suffix("").parts)).removesuffix(".__init__")
 
 
 PATHS = {_module_name(path): path for path in SOURCES}
@@ -118,7 +118,7 @@ def test_every_code_has_its_use() -> None:
 
 def test_every_code_that_is_raised_is_in_the_catalogue() -> None:
     raised = {
-        (str(path.relative_to(PROJECT)), match["code"])
+        (str(path.relative_to(PACKAGE)), match["code"])
         for path, text in SOURCES.items()
         for match in RAISED.finditer(text)
     }
@@ -162,7 +162,7 @@ def test_importing_a_package_declares_its_codes(module: str) -> None:
 
 
 def test_the_complete_catalogue_includes_every_package() -> None:
-    found = {_module_name(path) for path in PROJECT.glob("*/errors.py")} - {"consilium.ledger.errors"}
+    found = {_module_name(path) for path in PACKAGE.glob("*/errors.py")} - {"consilium.ledger.errors"}
     assert found == set(PACKAGE_CODES.values())
 
 
@@ -193,7 +193,7 @@ def test_what_an_application_s_clients_refuse_is_declared_and_raised(name: str) 
     own = "\n".join(
         text
         for path, text in SOURCES.items()
-        if ("applications", name) == path.relative_to(PROJECT).parts[:2] and path.name != "errors.py"
+        if ("applications", name) == path.relative_to(PACKAGE).parts[:2] and path.name != "errors.py"
     )
     # Or it is handed to a shared reader, which raises it: `Document(raw, BAD_DOCUMENT)`.
     raised = r"raise (?:RouteError\(\s*)?{0}\(|\([^()]*, {0}\)"

@@ -7,14 +7,14 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PROJECT, product_files
+from tests.architecture.rules import PACKAGE, product_files
 
 READS_CLOCK = re.compile(
     r"time\.(time|monotonic|perf_counter|process_time|thread_time|clock_gettime)(_ns)?"
     r"|datetime\.(datetime|date)\.(now|utcnow|today)"
 )
 # `start_time` runs before a command imports anything, and the clock module would load asyncio for every help page.
-CLOCK_READERS = (PROJECT / "src/consilium/runtime" / "clock.py", PROJECT / "src/consilium/appkit" / "cli" / "start_time.py")
+CLOCK_READERS = (PACKAGE / "runtime" / "clock.py", PACKAGE / "appkit" / "cli" / "start_time.py")
 # These functions read the clock if the call has at most this many arguments.
 DEFAULTS_TO_NOW = {
     "time.gmtime": 0,
@@ -49,7 +49,7 @@ def clock_reads(source):
 
 def test_the_product_reads_the_time_only_through_the_clock_module():
     found = [
-        f"{path.relative_to(PROJECT)}:{line}"
+        f"{path.relative_to(PACKAGE)}:{line}"
         for path in product_files()
         if path not in CLOCK_READERS
         and re.search(r"(import|from) (date)?time\b", source := path.read_text(encoding="utf-8"))

@@ -1,9 +1,9 @@
 """Commands declare their options through `appkit.cli`, and each shared flag is declared once."""
 
 import ast
-from pathlib import Path
 
-PROJECT = Path(__file__).parents[2]
+from tests.architecture.rules import PACKAGE
+
 OPTIONS = "appkit/cli/options.py"
 TYPER_USERS = {"appkit/cli/parameters.py", "cli/help_index.py", "cli/main.py"}
 """The root command and its help must start without the imports of `appkit.cli.parameters`."""
@@ -17,8 +17,8 @@ OTHER_MEANINGS = {
 def calls(*functions):
     """The file and the syntax node of each call of these functions."""
     for package in ("appkit", "applications", "cli"):
-        for path in sorted((PROJECT / package).rglob("*.py")):
-            name, text = path.relative_to(PROJECT), path.read_text()
+        for path in sorted((PACKAGE / package).rglob("*.py")):
+            name, text = path.relative_to(PACKAGE), path.read_text()
             if "tests" not in name.parts and any(f"{function}(" in text for function in functions):
                 for node in ast.walk(ast.parse(text)):
                     if isinstance(node, ast.Call) and ast.unparse(node.func) in functions:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.architecture.rules import FLOORS, PROJECT
+from tests.architecture.rules import FLOORS, PACKAGE, PROJECT
 from tests.tables import for_each
 
 PAGES = sorted(
@@ -13,7 +13,7 @@ PAGES = sorted(
     for page in (*PROJECT.glob("*.md"), *(PROJECT / "docs").rglob("*.md"), *(PROJECT / "tests").rglob("*.md"))
     if "node_modules" not in page.parts
 )
-FOLDERS = (*FLOORS, "deploy", "docs", "scripts", "tests", "web")
+FOLDERS = (*FLOORS, "deploy", "docs", "scripts", "src/consilium", "src/native", "tests", "web")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[A-Za-z0-9_./-]*)(?![<A-Za-z0-9_./-])")
 LINK = re.compile(r"\[[^\]]+\]\(([^)\s#]*)(?:#([^)\s]+))?\)")
 TEST = re.compile(r"`([\w/]+\.py)::(test_\w+)`")
@@ -32,8 +32,8 @@ def _anchors(page: Path) -> set[str]:
 
 
 def _exists(name: str) -> bool:
-    """As it stands, or as a module without its ending."""
-    return (PROJECT / name).exists() or (PROJECT / f"{name}.py").exists()
+    """Return whether the repository or the package has this file. A module's name may omit `.py`."""
+    return any((root / f"{name}{suffix}").exists() for root in (PROJECT, PACKAGE) for suffix in ("", ".py"))
 
 
 @for_each("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))

@@ -1,4 +1,4 @@
-"""Every folder of code is a package, on a floor, in the wheel; and the contracts that keep the floors can fail."""
+"""Every folder of code is a package, on a floor; and the contracts that keep the floors can fail."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from setuptools import find_packages
 
-from tests.architecture.rules import AGREED_PATH, FLOORS, PROJECT, product_files
+from tests.architecture.rules import AGREED_PATH, FLOORS, PACKAGE, PROJECT, product_files
 
 SETTINGS: dict[str, Any] = tomllib.loads((PROJECT / "pyproject.toml").read_text(encoding="utf-8"))
 CONTRACTS = {contract["id"]: contract for contract in SETTINGS["tool"]["importlinter"]["contracts"]}
+TOP_LEVEL_PACKAGES = {"consensus", "node", "p2p", "storage"}
 
 
 def _folders_of_code() -> set[str]:
-    return {path.parent.name for path in PROJECT.glob("*/__init__.py")}
+    return {path.parent.name for path in PACKAGE.glob("*/__init__.py")}
 
 
 def test_every_folder_of_code_is_on_a_floor() -> None:
@@ -44,24 +44,20 @@ def test_floors_are_in_the_order_of_the_house() -> None:
     ]
 
 
-def test_every_folder_of_code_is_linked_into_the_package() -> None:
-    links = {
-        path.name: path.readlink() for path in (PROJECT / "src" / "consilium").iterdir() if path.is_symlink()
-    }
-    assert links == {name: Path("..", "..", name) for name in _folders_of_code()}
+def test_only_the_four_top_level_packages_are_linked_into_the_package() -> None:
+    links = {path.name: path.readlink() for path in PACKAGE.iterdir() if path.is_symlink()}
+    assert links == {name: Path("..", "..", name) for name in TOP_LEVEL_PACKAGES}
+    assert {path.parent.name for path in PROJECT.glob("*/__init__.py")} == TOP_LEVEL_PACKAGES
 
 
-def test_every_package_is_in_the_wheel() -> None:
-    packages = {"consilium"}
-    for floor in _folders_of_code():
-        for marker in (PROJECT / floor).rglob("__init__.py"):
-            packages.add(".".join(("consilium", *marker.parent.relative_to(PROJECT).parts)))
-    (source,) = SETTINGS["tool"]["setuptools"]["packages"]["find"]["where"]
-    assert sorted(find_packages(str(PROJECT / source))) == sorted(packages)
+@pytest.mark.integration
+def test_the_root_has_at_most_21_visible_entries() -> None:
+    tracked = subprocess.check_output(["git", "ls-files"], cwd=PROJECT, text=True).splitlines()
+    assert len({name.partition("/")[0] for name in tracked if not name.startswith(".")}) <= 21
 
 
 def test_every_floor_says_that_it_is_typed() -> None:
-    assert [name for name in sorted(_folders_of_code()) if not (PROJECT / name / "py.typed").is_file()] == []
+    assert [name for name in sorted(_folders_of_code()) if not (PACKAGE / name / "py.typed").is_file()] == []
 
 
 def test_every_module_stands_in_a_package() -> None:

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.architecture.rules import PROJECT, product_files
+from tests.architecture.rules import PACKAGE, product_files
 
 PARSING = re.compile(r"^\s*(?:import|from) csv\b|\.(?:strptime|fromisoformat)\b", re.MULTILINE)
 EXCEPTIONS = {
@@ -13,7 +13,7 @@ EXCEPTIONS = {
 
 def test_only_formats_parses_csv_and_dates():
     parsing = {
-        path.relative_to(PROJECT).as_posix()
+        path.relative_to(PACKAGE).as_posix()
         for path in product_files()
         if PARSING.search(path.read_text(encoding="utf-8"))
     }

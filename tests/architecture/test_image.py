@@ -12,7 +12,6 @@ def test_the_image_is_given_all_that_it_copies() -> None:
     packages = {one.name for one in (PROJECT / "src" / "consilium").iterdir() if one.is_symlink()}
     recipe = (PROJECT / "Dockerfile").read_text("utf-8")
     builds = {"scripts/_extension.py", "scripts/_portal.py", "scripts/_wheel.py", "web"}
-    builds |= {"compiled/Cargo.lock", "compiled/Cargo.toml", "compiled/src"}
     assert given >= packages | builds | {
         "src",
         "pyproject.toml",

@@ -10,7 +10,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PROJECT, parse, product_files
+from tests.architecture.rules import PACKAGE, parse, product_files
 
 ATTEMPT_LIMIT = re.compile(r"(\b|_)(tries|retries|attempts|again)(\b|_)", re.IGNORECASE)
 
@@ -100,7 +100,7 @@ def retrying_functions(tree):
 
 def test_no_retry_loop_is_written_by_hand():
     found = {
-        f"{path.relative_to(PROJECT)}:{name}"
+        f"{path.relative_to(PACKAGE)}:{name}"
         for path in product_files()
         for name in retrying_functions(parse(path))
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.architecture.rules import PROJECT
+from tests.architecture.rules import PACKAGE
 
 FOLDERS = ("runtime", "storage", "node", "gateway", "ingest", "client", "appkit", "cli", "applications")
 NEWER = re.compile(
@@ -13,7 +13,7 @@ NEWER = re.compile(
 
 
 def test_no_statement_needs_a_newer_sqlite() -> None:
-    sources = [path for folder in FOLDERS for path in (PROJECT / folder).rglob("*.py")]
+    sources = [path for folder in FOLDERS for path in (PACKAGE / folder).rglob("*.py")]
     texts = {path: path.read_text(encoding="utf-8") for path in sources if "tests" not in path.parts}
     using = {path: text for path, text in texts.items() if "import sqlite3" in text}
     assert using

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from tests.architecture.rules import PROJECT, product_files
+from tests.architecture.rules import PACKAGE, product_files
 
 TEST_NETWORKS = ("testkit/", "cli/demo/", "cli/node/cluster.py")
 """The code whose job is to create and run test networks."""
@@ -40,7 +40,7 @@ def findings(source: str) -> set[str]:
 
 
 def test_the_product_does_not_depend_on_the_layout_of_test_clusters() -> None:
-    sources = {path.relative_to(PROJECT).as_posix(): path for path in product_files()}
+    sources = {path.relative_to(PACKAGE).as_posix(): path for path in product_files()}
     found = {
         (name, finding)
         for name, path in sources.items()

@@ -103,7 +103,7 @@ class Walker:
         role, results = WALKED[name]
         names = list(self._folders)
         names[0], names[role] = names[role], names[0]
-        text = (PROJECT / "src/consilium/applications" / name / "README.md").read_text()
+        text = (PROJECT / "src" / "consilium" / "applications" / name / "README.md").read_text()
         text = text.partition("\n### Walkthrough\n")[2].partition("\n##")[0].replace("\\\n", "")
         known = self.variables[name] = {}
         if name == "questions":

@@ -451,7 +451,9 @@ async def test_tabs_and_search_work_by_keyboard_and_survive_new_records(chart):
 
 
 async def test_every_resource_type_renders_in_every_tab(chart):
-    types = json.loads((_portal.ROOT / "src/consilium/formats" / "fhir" / "fhir_r4.json").read_text("utf-8"))["types"]
+    types = json.loads(
+        (_portal.ROOT / "src" / "consilium" / "formats" / "fhir" / "fhir_r4.json").read_text("utf-8")
+    )["types"]
     records = [
         {"resourceType": name}
         for name, one in types.items()

@@ -13,7 +13,7 @@ from rich.console import Console
 from consilium.appkit.cli.output import SHEET, table
 from tests.tables import for_each
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[3] / "src" / "consilium"
 COLUMNS = 80
 ID, KEY = "9f3e5b0c77aa41d2" * 2, "3a5b0c77aa41d29f" * 4
 LONG = {

@@ -28,7 +28,11 @@ OPERATIONS = sorted([*plugins.registry().operations, *AMENDED])
 def file_of(operation: str) -> Path:
     """An application's golden files stand with it."""
     name = operation.partition(".")[0]
-    folder = PROJECT / "src/consilium/applications" / name / "golden" if name in plugins.names() else FOLDER
+    folder = (
+        PROJECT / "src" / "consilium" / "applications" / name / "golden"
+        if name in plugins.names()
+        else FOLDER
+    )
     return folder / f"{operation}.json"
 
 

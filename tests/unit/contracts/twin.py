@@ -15,7 +15,9 @@ from pathlib import Path
 
 from consilium.contracts.kernel.purposes import CHILDREN
 
-TABLE = Path(__file__).resolve().parents[3] / "src/consilium/contracts" / "access" / "decision_table.json"
+TABLE = (
+    Path(__file__).resolve().parents[3] / "src" / "consilium" / "contracts" / "access" / "decision_table.json"
+)
 ROWS = json.loads(TABLE.read_text())["rows"]
 
 Answer = tuple[bool, str, bytes | None, int | None, bool]

@@ -270,7 +270,7 @@ def test_no_store_is_ever_repaired_but_the_vault() -> None:
             "sdk",
             "cli",
         )
-        for path in (PROJECT / folder).rglob("*.py")
+        for path in (PROJECT / "src" / "consilium" / folder).rglob("*.py")
     ]
     assert product
     texts = {path.name: path.read_text(encoding="utf-8") for path in product}

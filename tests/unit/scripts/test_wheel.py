@@ -1,4 +1,4 @@
-"""The build backend, run on a minimal project. A shell script replaces cargo, so nothing is compiled."""
+"""The build hook, run on a minimal project. A shell script replaces cargo, so nothing is compiled."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import zipfile
 
 import pytest
 
-from tests.architecture.rules import PROJECT
+from tests.architecture.rules import PACKAGE, PROJECT
 from tests.compiled_path import needs_compiled
 
 pytestmark = pytest.mark.integration
@@ -19,23 +19,29 @@ PYPROJECT = """
 [project]
 name = "consilium"
 version = "1"
-[tool.setuptools.cmdclass]
-bdist_wheel = "_wheel.WheelWithExtension"
+requires-python = ">=3.11"
+[tool.hatch.build.targets.wheel.hooks.custom]
+path = "scripts/_wheel.py"
 """
 OUTPUT = '"$CARGO_TARGET_DIR/release/libconsilium_compiled.{}"'.format(
     "dylib" if sys.platform == "darwin" else "so"
 )
-WORKING = f'/bin/cp "{PROJECT / LIBRARY}" {OUTPUT}'
+WORKING = f'/bin/cp "{PACKAGE / LIBRARY}" {OUTPUT}'
 UNLOADABLE = f"echo text > {OUTPUT}"
 
 
 @pytest.fixture
 def project(tmp_path):
-    for folder in ("src/consilium/ledger", "ledger", "scripts", "compiled/src", "bin", "target/release"):
+    for folder in ("src/consilium/ledger", "scripts", "src/native/src", "bin", "target/release"):
         (tmp_path / folder).mkdir(parents=True)
     for name in ("_wheel.py", "_extension.py", "_portal.py"):
         shutil.copy(PROJECT / "scripts" / name, tmp_path / "scripts")
-    for name in ("src/consilium/ledger/__init__.py", "compiled/Cargo.toml", "compiled/Cargo.lock"):
+    for name in (
+        "src/consilium/__init__.py",
+        "src/consilium/ledger/__init__.py",
+        "src/native/Cargo.toml",
+        "src/native/Cargo.lock",
+    ):
         (tmp_path / name).touch()
     (tmp_path / "pyproject.toml").write_text(PYPROJECT)
     return tmp_path
@@ -49,7 +55,7 @@ def run(project, cargo, switch, *arguments):
         program.chmod(0o755)
     environment = {
         "PATH": str(project / "bin"),
-        "PYTHONPATH": str(project / "scripts"),
+        "CONSILIUM_PORTAL": "0",
         "CARGO_TARGET_DIR": str(project / "target"),
         "CONSILIUM_COMPILED": switch,
     }
@@ -59,7 +65,7 @@ def run(project, cargo, switch, *arguments):
 
 def build_wheel(project, cargo, switch=""):
     shutil.rmtree(project / "dist", ignore_errors=True)
-    return run(project, cargo, switch, "-c", "import _wheel; _wheel.build_wheel('dist')")
+    return run(project, cargo, switch, "-c", "import hatchling.build; hatchling.build.build_wheel('dist')")
 
 
 def wheel_of(project):
@@ -98,12 +104,12 @@ def test_a_checkout_never_keeps_a_build_from_other_sources(project) -> None:
     def update(cargo, switch=""):
         (project / "calls").write_text("")
         status = run(project, cargo, switch, "scripts/_extension.py").returncode
-        return status, (project / "calls").read_text().split(), (project / LIBRARY).exists()
+        return status, (project / "calls").read_text().split(), (project / "src/consilium" / LIBRARY).exists()
 
     assert update(WORKING) == (0, ["clean", "rustc"], True)
     assert update(WORKING) == (0, [], True)
     assert update(WORKING, "0") == (0, [], False)
     assert update(WORKING) == (0, ["rustc"], True)
-    (project / "compiled/src/lib.rs").write_text("// changed")
+    (project / "src/native/src/lib.rs").write_text("// changed")
     assert update("exit 1") == (1, ["clean"], False)
     assert update(None) == (0, [], False)

@@ -33,7 +33,9 @@ async def test_another_network_is_refused() -> None:
 
 def test_every_act_of_a_session_is_a_subject() -> None:
     """The one way in has all that applications do, whether the ledger hears of it or not."""
-    acts = {path.stem for path in (PROJECT / "src/consilium/client" / "operations").glob("*/*.py")} - {"__init__"}
+    acts = {
+        path.stem for path in (PROJECT / "src" / "consilium" / "client" / "operations").glob("*/*.py")
+    } - {"__init__"}
     assert acts <= {*sdk.SUBJECTS} <= {*sdk.__all__}
     assert {one.__module__.rpartition(".")[2] for one in sdk.OPERATIONS.values()} <= acts
     assert [name for name in sdk.SUBJECTS if not inspect.getdoc(getattr(sdk, name))] == []

@@ -24,7 +24,7 @@ def test_every_check_says_what_holds() -> None:
 
 
 def test_every_code_that_is_found_is_in_the_catalogue() -> None:
-    folder = PROJECT / "src/consilium/cli" / "doctor"
+    folder = PROJECT / "src" / "consilium" / "cli" / "doctor"
     text = "".join(path.read_text() for path in folder.glob("*.py") if path.name != "__init__.py")
     codes = set(re.findall(r'Finding\(\s*"([a-z_.0-9]+)"', text))
     assert len(codes) > 10

@@ -23,7 +23,9 @@ from scripts.tables import formats
 from tests.tables import for_each
 
 PROJECT = Path(__file__).resolve().parents[4]
-GOLDEN = sorted([*PROJECT.glob("tests/golden/**/*.json"), *PROJECT.glob("src/consilium/applications/*/golden/*.json")])
+GOLDEN = sorted(
+    [*PROJECT.glob("tests/golden/**/*.json"), *PROJECT.glob("src/consilium/applications/*/golden/*.json")]
+)
 BYTES_MAX = 64 * 1024 * 1024
 
 
@@ -124,7 +126,7 @@ def test_what_stands_within_bytes_is_read_by_its_name(path: Path) -> None:
 
 @pytest.mark.parametrize("module", ["decoder", "files", "shapes", "identifiers", "documents"])
 def test_the_second_reader_does_not_lean_on_the_first(module: str) -> None:
-    tree = ast.parse((PROJECT / "src/consilium/cli" / "inspect" / f"{module}.py").read_bytes())
+    tree = ast.parse((PROJECT / "src" / "consilium" / "cli" / "inspect" / f"{module}.py").read_bytes())
     imported = {one.module or "" for one in ast.walk(tree) if isinstance(one, ast.ImportFrom)}
     imported |= {name.name for one in ast.walk(tree) if isinstance(one, ast.Import) for name in one.names}
     known = {"consilium.ledger.errors", "consilium.runtime.encodings"}
