@@ -224,7 +224,7 @@ async def _collect(
     session: Session, part: Part, kind: type[_T], selector: bytes | None = None, patient: bytes | None = None
 ) -> Collected[_T]:
     nodes = await institutions.discover(session.rpc)
-    collected = Collected[_T]({}, {})
+    collected: Collected[_T] = Collected({}, {})
 
     async def ask(institution: bytes) -> list[_T] | Refused:
         node, whose = nodes[institution], patient or session.identity
