@@ -41,18 +41,18 @@ def program_with(folder: Path, name: str, *, source: str = "recovery", version: 
     hidden = shutil.ignore_patterns("__pycache__")
     shutil.copytree(PROJECT / "src/consilium/applications", package / "applications", ignore=hidden)
     # Page names and demo roles are global, so the copy has no reception desk.
-    desk = shutil.ignore_patterns("__pycache__", "portal", "*reception*")
+    desk = shutil.ignore_patterns("__pycache__", "portal", "routes", "demo", "*reception*")
     shutil.copytree(
-        PROJECT / "src" / "consilium" / "applications" / source, package / "applications" / name, ignore=desk
+        PROJECT / "src/consilium/applications" / source, package / "applications" / name, ignore=desk
     )
     for path in (package / "applications" / name).rglob("*"):
         if path.is_file():
             text = path.read_text(encoding="utf-8").replace(source, name)
-            if path.name == "contract.py":
+            if path.match("contract/__init__.py") or path.name == "contract.py":
                 text = text.replace(f'name="{name}",\n', f'name="{name}",\n    version={version},\n')
             if path.name == "manifest.py":
                 text = re.sub(r"(?m)^    (routes|demo_data|portal)=.*\n", "", text)
             path.write_text(text, encoding="utf-8")
-    for path in sorted((package / "applications" / name / "golden").iterdir()):
+    for path in sorted((package / "applications" / name / "tests/golden").iterdir()):
         path.rename(path.with_name(path.name.replace(source, name)))
     return folder / "src"

@@ -16,9 +16,9 @@ from typing import Any, Final
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import batching
 from consilium.applications.claims.cli.payer import publish_plan
+from consilium.applications.claims.database.store import BOOK_FILE, ClaimsDatabase
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.fhir import read_covers
-from consilium.applications.claims.store import BOOK_FILE, ClaimsDatabase
 from consilium.applications.claims.tests.x12_messages import DAY, PLAN, Billed, Person, claims
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService

@@ -17,12 +17,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from consilium.applications.devices.database import assignments, device_names
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.timestamps import DAY_MS
-from consilium.applications.devices.store import assignments, device_names
-from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.simulate import EVERY_MINUTES, Size, simulate
 from consilium.applications.devices.workflows.recording import record_due
 from consilium.client.operations.records import records

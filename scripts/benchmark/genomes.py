@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from consilium.appkit import demo_actors
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
-from consilium.applications.genomes import sample
+from consilium.applications.genomes.demo import sample
 from consilium.applications.genomes.formats.builds import CHROMOSOME_LENGTHS
 from consilium.applications.genomes.formats.libraries import library
 from consilium.client import wallet as wallets

@@ -28,7 +28,7 @@ EXCEPTIONS = {
     "Each round has new input: a missing fact, a smaller batch, another process's transaction or the next block.": (
         "appkit/cli/idempotency.py:once",
         "applications/supply/workflows/capture.py:_decide",
-        "applications/trials/client.py:_batch",
+        "applications/trials/client/__init__.py:_batch",
         "node/services/private_data/service.py:_named",
     ),
     "The attempts overlap, because a slow node is raced against the next one.": (

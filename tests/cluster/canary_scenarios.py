@@ -20,12 +20,13 @@ from consilium.appkit.cli.inputs import open_wallet
 from consilium.appkit.demo_output import Stage, Teller
 from consilium.applications.claims.cli.context import whole_card
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.datasets import client as datasets, demo as datasets_demo
+from consilium.applications.datasets import client as datasets
+from consilium.applications.datasets.demo import story as datasets_demo
 from consilium.applications.datasets.formats import documents
+from consilium.applications.datasets.model import payouts as payouts
 from consilium.applications.datasets.model.delivery import Row
-from consilium.applications.datasets.payouts import model as payouts
 from consilium.applications.federation.tests import remote as other_network
-from consilium.applications.genomes import sample as genome_sample
+from consilium.applications.genomes.demo import sample as genome_sample
 from consilium.applications.genomes.tests.files import write_panel
 from consilium.applications.prescription.model import slip
 from consilium.client import deposits, notifications, patient_requests

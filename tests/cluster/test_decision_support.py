@@ -18,8 +18,9 @@ from typer.testing import CliRunner
 
 from consilium import sdk
 from consilium.appkit import advise
-from consilium.applications.genomes import client as genomes, sample
-from consilium.applications.genomes.demo_data import import_sample
+from consilium.applications.genomes import client as genomes
+from consilium.applications.genomes.demo import sample
+from consilium.applications.genomes.demo.data import import_sample
 from consilium.cli.main import app
 from consilium.client.operations.records import corrections
 from consilium.client.wallet import Wallet

@@ -18,7 +18,7 @@ from consilium.applications.accounts import client as accounts, contract as mone
 from consilium.applications.claims.tests.town import published
 from consilium.applications.prescription import client as prescriptions
 from consilium.applications.prescription.tests.messages import of_type, order, parameters, signature
-from consilium.applications.supply import seed
+from consilium.applications.supply.demo import seed
 from consilium.applications.visit import client as visits, contract as visit_contract
 from consilium.client.operations.identity import carried
 from consilium.client.operations.network import credentials, documents

@@ -7,20 +7,19 @@ import re
 import shlex
 from contextlib import chdir
 from datetime import UTC, datetime
-from importlib import import_module
 from io import StringIO
 from pathlib import Path
 from string import Template
 
 from rich.console import Console
 
-from consilium.appkit import LazyStore, StoreLocation
+from consilium.appkit import LazyStore, StoreLocation, plugins
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.datasets import demo as datasets_demo
-from consilium.applications.datasets.payouts import model as payouts
+from consilium.applications.datasets.demo import story as datasets_demo
+from consilium.applications.datasets.model import payouts as payouts
 from consilium.applications.federation import client as federation
 from consilium.applications.federation.tests.remote import remote_for
-from consilium.applications.questions import demo as questions_demo
+from consilium.applications.questions.demo import story as questions_demo
 from consilium.client.events import wait_until_visible
 from tests.architecture.rules import PROJECT
 from tests.cluster.founded_network import command
@@ -92,7 +91,8 @@ class Walker:
         location = StoreLocation(next(iter(self._folders.values())) / payouts.STORE_NAME)
         await datasets_demo.full_sale(stage, LazyStore(location, payouts.SCHEMA_MODULE))
         for name in DEMONSTRATED:
-            await import_module(f"consilium.applications.{name}.demo").tell(stage)
+            plugin = plugins.installed()[name]
+            await plugin.attribute(str(plugin.manifest.demo), "tell")(stage)
         with chdir(self._root):
             await self._propose_recovery()
         # One vote is no quorum, so no node contacts the network that it describes.

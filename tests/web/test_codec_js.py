@@ -11,7 +11,7 @@ PROJECT = Path(__file__).resolve().parents[2]
 GOLDEN = sorted(
     [
         *(PROJECT / "tests" / "golden" / "contracts").rglob("*.json"),
-        *(PROJECT / "src/consilium/applications").glob("*/golden/*.json"),
+        *(PROJECT / "src/consilium/applications").glob("*/tests/golden/*.json"),
     ]
 )
 PATIENT = "11" * 16

@@ -29,9 +29,7 @@ def file_of(operation: str) -> Path:
     """An application's golden files stand with it."""
     name = operation.partition(".")[0]
     folder = (
-        PROJECT / "src" / "consilium" / "applications" / name / "golden"
-        if name in plugins.names()
-        else FOLDER
+        PROJECT / "src/consilium/applications" / name / "tests/golden" if name in plugins.names() else FOLDER
     )
     return folder / f"{operation}.json"
 
@@ -83,6 +81,6 @@ def test_another_messagepack_writes_the_same_bytes(operation: str) -> None:
 
 
 def test_no_file_is_left_over() -> None:
-    files = [*FOLDER.glob("*.json"), *(PROJECT / "src/consilium/applications").glob("*/golden/*.json")]
+    files = [*FOLDER.glob("*.json"), *(PROJECT / "src/consilium/applications").glob("*/tests/golden/*.json")]
     named = [path.stem for path in files] + [f"third/{path.stem}" for path in (FOLDER / "third").glob("*")]
     assert sorted(named) == OPERATIONS

@@ -95,7 +95,7 @@ def test_times_are_for_people() -> None:
 def test_whatever_an_operation_does_was_found_in_its_handler(operation: str) -> None:
     """Golden cases have the codes and events that really came."""
     name = operation.partition(".")[0]
-    folder = PROJECT / "src" / "consilium" / "applications" / name / "golden"
+    folder = PROJECT / "src/consilium/applications" / name / "tests/golden"
     file = (folder if folder.exists() else PROJECT / "tests" / "golden" / "contracts") / f"{operation}.json"
     cases = json.loads(file.read_text(encoding="ascii"))
     spec = plugins.registry().operations[operation]

@@ -9,7 +9,7 @@ import { name, sentence } from "../parts/sentence.js";
 import { sign } from "../parts/sign.js";
 import { t } from "./texts.ts";
 
-/** The same as in applications/recovery/contract.py and reception/recoveries.py. */
+/** The same as in applications/recovery/contract/__init__.py and routes/recoveries.py. */
 export const PROPOSAL_LIFETIME_MS = 30 * 24 * 60 * 60 * 1000;
 const NUMBER_DIGITS = 12;
 

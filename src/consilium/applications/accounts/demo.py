@@ -6,9 +6,9 @@ from typing import Final
 
 from consilium.appkit import PATIENT, Stage
 from consilium.applications.accounts import client
+from consilium.applications.accounts.client.queries import Currency
 from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.model import voucher
-from consilium.applications.accounts.operations.queries import Currency
 from consilium.client import Session
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits
 from consilium.applications.accounts import client, contract
+from consilium.applications.accounts.client import queries, voucher_holder
+from consilium.applications.accounts.client.queries import OpenPledge
 from consilium.applications.accounts.contract import CURRENCIES, Awaited, Part, Pledge, currency_of, free
 from consilium.applications.accounts.errors import NO_MONEY
 from consilium.applications.accounts.model import voucher
-from consilium.applications.accounts.operations import queries, voucher_holder
-from consilium.applications.accounts.operations.queries import OpenPledge
 from consilium.client import Carried, Session, contract_version
 from consilium.contracts.api import INSTALMENT_SUFFIX
 from consilium.formats import money

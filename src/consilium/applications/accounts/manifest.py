@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="accounts",
     summary="Payments between institutions, in currencies that an issuer backs.",
-    contracts=("contract", "contract_v2"),
+    contracts=("contract", "contract.version_2"),
     client="client",
     commands="cli.commands",
     errors="errors",

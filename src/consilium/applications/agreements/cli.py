@@ -28,9 +28,12 @@ from consilium.appkit import (
     variant,
     when,
 )
-from consilium.applications.agreements import analysis, client, details, inputs, sentences, simulation, source
+from consilium.applications.agreements import client
 from consilium.applications.agreements.contract import template as checks
 from consilium.applications.agreements.contract.model import BAD_MOVE
+from consilium.applications.agreements.formats import source
+from consilium.applications.agreements.model import analysis, inputs, sentences
+from consilium.applications.agreements.workflows import details, simulation
 from consilium.client import Session, read_given
 from consilium.formats import as_utf8
 from consilium.ledger.api import Refused

@@ -11,6 +11,6 @@ APPLICATION = Application(
     errors="errors",
     routes="routes",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
 )

@@ -11,9 +11,12 @@ import msgspec
 from msgspec import Struct
 
 from consilium.appkit import Context, Request, Role, Route, Routes, plugins
-from consilium.applications.agreements import analysis, client, details, inputs, sentences, source
+from consilium.applications.agreements import client
 from consilium.applications.agreements.contract import model
 from consilium.applications.agreements.contract.template import Template
+from consilium.applications.agreements.formats import source
+from consilium.applications.agreements.model import analysis, inputs, sentences
+from consilium.applications.agreements.workflows import details
 from consilium.client import institutions_of
 from consilium.ledger.api import codec
 

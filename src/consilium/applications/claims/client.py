@@ -20,16 +20,15 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date
-from typing import Annotated, Final
+from typing import Final
 from weakref import WeakKeyDictionary
-
-import msgspec
 
 from consilium.applications.claims import contract
 from consilium.applications.claims.contract import CLAIMS, COVERAGES, LINES, PAYMENTS, SETTLED, Claim
 from consilium.applications.claims.errors import NOT_SIGNED, UNKNOWN_CARD
 from consilium.applications.claims.model import private_data
 from consilium.applications.claims.model.cards import Card, PresentedCard, ProviderView
+from consilium.applications.claims.model.outbox import Unfinished as Unfinished
 from consilium.applications.claims.model.private_data import (
     AppealText,
     BillText,
@@ -73,7 +72,7 @@ from consilium.contracts.api import (
     meant_for,
     payment as payment_subject,
 )
-from consilium.ledger.api import TRANSACTION_BYTES_MAX, Operation, Refused, codec
+from consilium.ledger.api import Operation, Refused, codec
 
 REFERENCE_VERSION_MIN: Final = 5
 """The protocol version from which a claim names its coverage by reference. Payers of earlier releases need `look`."""
@@ -90,18 +89,6 @@ _SOURCES: Final[WeakKeyDictionary[Session, Remembering]] = WeakKeyDictionary()
 
 Letter = tuple[LetterKind, bytes, bytes]
 """An item of private data: its kind, the key of its state object, and the encrypted text."""
-
-
-Text = Annotated[bytes, msgspec.Meta(max_length=letters.LETTER_BYTES_MAX)]
-Place = Annotated[bytes, msgspec.Meta(max_length=2 * ID_BYTES)]
-
-
-class Unfinished(codec.Wire, frozen=True):
-    """An outbox entry: the signed transaction and its private data. Each item of private data has the index of its
-    kind in the contract, the key of its state object, and the encrypted text."""
-
-    transaction: Annotated[bytes, msgspec.Meta(max_length=TRANSACTION_BYTES_MAX)]
-    letters: tuple[tuple[codec.Uint, Place, Text], ...]
 
 
 Keep = OutboxStore[Unfinished] | Callable[[Unfinished], Awaitable[None]]

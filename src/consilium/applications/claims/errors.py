@@ -48,7 +48,7 @@ BAD_MOVE: Final = Refusal(
 BAD_PLAN: Final = Refusal(
     "claims.bad_plan",
     "The benefit plan file is invalid or ambiguous.",
-    "Correct the line that the message names. There are examples in applications/claims/plans.",
+    "Correct the line that the message names. There are examples in applications/claims/model/plans.",
 )
 BAD_SLIP: Final = Refusal(
     "claims.bad_slip",

@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="claims",
     summary="Insurance claims that stay private and cannot be billed twice.",
-    contracts=("contract", "contract_v2"),
+    contracts=("contract", "contract.version_2"),
     client="client",
     commands="cli.commands",
     errors="errors",
@@ -18,7 +18,7 @@ APPLICATION = Application(
     privacy="privacy",
     unlinked="The nodes' copies of claims and remittances from before protocol version 5, which the payer's wallet "
     "opens until they expire, and separate databases that `--book` selects.",
-    demo="demo",
-    demo_data="desk.demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
     portal="portal",
 )

@@ -7,6 +7,6 @@ from consilium.appkit import Stage
 
 async def demo_sale(stage: Stage) -> str:
     """Narrate a sale, and return the first patient's voucher code."""
-    from consilium.applications.datasets import demo
+    from consilium.applications.datasets.demo import story as demo
 
     return await demo.short_sale(stage)

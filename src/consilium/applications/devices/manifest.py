@@ -10,10 +10,10 @@ APPLICATION = Application(
     commands="cli.commands",
     converter="formats.converter",
     errors="errors",
-    stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="store.schema"),),
+    stores=(Store("devices.sqlite", "Device assignments, readings and alerts.", schema="database.schema"),),
     privacy="privacy",
     routes="routes",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
 )

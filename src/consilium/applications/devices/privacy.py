@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
-from consilium.applications.devices.store import alerts, device_names, schema
-from consilium.applications.devices.store.owner import owner_of
-from consilium.applications.devices.store.reading_rows import details_of
+from consilium.applications.devices.database import alerts, device_names, schema
+from consilium.applications.devices.database.owner import owner_of
+from consilium.applications.devices.database.reading_rows import details_of
 from consilium.applications.devices.workflows.hub import disclosure_of
 from consilium.client import Disclosure
 from consilium.database import DatabaseTransaction

@@ -20,7 +20,8 @@ from consilium.appkit import (
     variant,
     when,
 )
-from consilium.applications.directory import client, contract, listing
+from consilium.applications.directory import client, contract
+from consilium.applications.directory.formats import listing
 from consilium.client import Session, read_given
 from consilium.formats import as_utf8
 

@@ -24,8 +24,11 @@ from consilium.appkit import (
     unsigned,
     when,
 )
-from consilium.applications.federation import client, contract, description, follower, links
-from consilium.applications.federation.readers import Readers
+from consilium.applications.federation import client, contract
+from consilium.applications.federation.contract import links
+from consilium.applications.federation.formats import description
+from consilium.applications.federation.workflows import follower
+from consilium.applications.federation.workflows.readers import Readers
 from consilium.client import RpcClient, Session, read_given, write_new
 from consilium.ledger.api import RECEIPT_BYTES_MAX, Refused, genesis_to_json
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from consilium.appkit import DOCTOR, PATIENT, Retry, SecondNetwork, Stage, demo_actors
 from consilium.applications.federation import client, hooks
-from consilium.applications.federation.readers import Readers
+from consilium.applications.federation.workflows.readers import Readers
 from consilium.client import HeaderFields, Payload, Session, charts, credentials, import_records
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused

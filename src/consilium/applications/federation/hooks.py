@@ -7,16 +7,17 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from consilium.appkit import ForeignName, lazy_module
-from consilium.applications.federation import links
+from consilium.applications.federation.contract import links
 from consilium.client import CertifiedState, Session, in_parts
 from consilium.contracts.api import foreign
 from consilium.ledger.api import StateReader
 
 if TYPE_CHECKING:
-    from consilium.applications.federation import client, readers
+    from consilium.applications.federation import client
+    from consilium.applications.federation.workflows import readers
 else:
     client = lazy_module("consilium.applications.federation.client")
-    readers = lazy_module("consilium.applications.federation.readers")
+    readers = lazy_module("consilium.applications.federation.workflows.readers")
 
 
 def foreign_readers(institution: Session) -> readers.Readers:

@@ -10,7 +10,7 @@ APPLICATION = Application(
     commands="cli",
     errors="errors",
     hooks="hooks",
-    node_job="follower",
+    node_job="workflows.follower",
     portal="portal",
     demo="demo",
 )

@@ -32,9 +32,9 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.genomes import client
+from consilium.applications.genomes.client.gene_permissions import OWN_PURPOSE
+from consilium.applications.genomes.client.panels import DOCUMENT_NAME
 from consilium.applications.genomes.model.calling import LISTED_MAX
-from consilium.applications.genomes.operations.panels import DOCUMENT_NAME
-from consilium.applications.genomes.operations.permissions import OWN_PURPOSE
 from consilium.client import ClassMap, Session, records
 from consilium.ledger.api import Refused
 

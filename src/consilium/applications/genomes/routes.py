@@ -9,14 +9,9 @@ from typing import Any, Final
 import msgspec
 
 from consilium.appkit import PUBLIC, Context, Problem, Request, Response, Role, Route, RouteError, Routes
+from consilium.applications.genomes.client.reading import NOTHING_READABLE, Genome, read_genomes, select_vcf
 from consilium.applications.genomes.errors import BAD_REQUEST, NOT_FOUND, TOO_LARGE
 from consilium.applications.genomes.model.panel import Interval, chromosome_name
-from consilium.applications.genomes.operations.reading import (
-    NOTHING_READABLE,
-    Genome,
-    read_genomes,
-    select_vcf,
-)
 from consilium.client import charts
 
 VERSION: Final = "1.3.0"

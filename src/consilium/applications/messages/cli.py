@@ -36,7 +36,7 @@ from consilium.client import Session, named_file, private_folder, read_given
 from consilium.ledger.api import Refused
 
 STORE_NAME: Final = "messages"
-SCHEMA_MODULE: Final = "consilium.applications.messages.store.schema"
+SCHEMA_MODULE: Final = "consilium.applications.messages.database.schema"
 
 app = group()
 
@@ -71,7 +71,7 @@ async def team(
     is_closed: Annotated[bool, option("--close", "Take no new conversations.")] = False,
 ) -> Answer:
     """Create a team that your institution's patients can write to, or change it."""
-    from consilium.applications.messages.store import teams
+    from consilium.applications.messages.database import teams
 
     try:
         title = msgspec.convert(name.strip(), Title)
@@ -89,7 +89,7 @@ async def team(
 @signed(by=institution)
 async def teams_(session: Session, chosen: Node) -> Answer:
     """List your institution's teams."""
-    from consilium.applications.messages.store import teams
+    from consilium.applications.messages.database import teams
 
     return _team_table([*(await _store(session, chosen).run(teams.by_id)).values()])
 

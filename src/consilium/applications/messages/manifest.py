@@ -11,14 +11,14 @@ APPLICATION = Application(
     errors="errors",
     stores=(
         Store(
-            "messages", "Patients' messages and attachments, teams and health tips.", schema="store.schema"
+            "messages", "Patients' messages and attachments, teams and health tips.", schema="database.schema"
         ),
     ),
     privacy="privacy",
     unlinked="The messages that the person wrote as another patient's representative, which remain in that "
     "patient's conversations until that patient is erased.",
-    patient_calls="calls",
+    patient_calls="workflows.calls",
     routes="routes",
     portal="portal",
-    demo_data="demo_data",
+    demo_data="demo.data",
 )

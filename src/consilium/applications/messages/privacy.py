@@ -6,7 +6,7 @@ import base64
 from collections.abc import Iterator
 
 from consilium.appkit import PrivacyHooks
-from consilium.applications.messages.store import files, teams, threads, tips
+from consilium.applications.messages.database import files, teams, threads, tips
 from consilium.database import DatabaseTransaction
 
 

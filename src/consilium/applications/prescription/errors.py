@@ -42,7 +42,7 @@ BAD_PRODUCT_NUMBER: Final = Refusal(
 BAD_RULES: Final = Refusal(
     "prescription.bad_rules",
     "This is not a valid prescribing rules file, or it requires a newer release.",
-    "Compare it with the built-in files in applications/prescription/rules.",
+    "Compare it with the built-in files in applications/prescription/model/rules.",
 )
 DUPLICATE_ORDER: Final = Refusal(
     "prescription.duplicate_order",

@@ -12,10 +12,10 @@ APPLICATION = Application(
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
     unlinked="Prescriptions that were issued without the patient's account.",
-    staff_actions="staff",
+    staff_actions="routes.staff",
     routes="routes",
     converter="formats.converter",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
 )

@@ -5,7 +5,7 @@ from consilium.appkit import Application, Store
 APPLICATION = Application(
     name="questions",
     summary="Federated queries: institutions share counts, and records stay with them.",
-    contracts=("contract", "contract_v2"),
+    contracts=("contract", "contract.version_2"),
     client="client",
     commands="cli.commands",
     errors="errors",
@@ -19,7 +19,7 @@ APPLICATION = Application(
     privacy="privacy",
     routes="routes.declaration",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
     converter="formats.converter",
 )

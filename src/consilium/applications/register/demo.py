@@ -8,9 +8,9 @@ from typing import Any, Final
 from consilium.appkit import Stage
 from consilium.applications.register import client
 from consilium.applications.register.cli import output
+from consilium.applications.register.client import commitments
 from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registration import Registration
-from consilium.applications.register.operations import commitments
 from consilium.client import published_documents as documents
 
 INSTITUTIONS: Final = ("North Hospital", "Ethics Committee", "Harbour Clinic", "Open Journal")

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import EpcisExport
+from consilium.applications.supply.database.records import EpcisExport
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.client import CertifiedState, Committed, Session
 from consilium.contracts.api import ID_BYTES
 

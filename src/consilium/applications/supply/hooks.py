@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from consilium.appkit import Node
 from consilium.applications.supply.cli import context, selling
-from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.workflows import typed_events
 from consilium.client import Session
 

@@ -13,7 +13,7 @@ APPLICATION = Application(
         Store(
             "supply.sqlite",
             "Serial numbers, packaging and supply chain events.",
-            schema="store.schema",
+            schema="database.schema",
             personal=False,
         ),
     ),
@@ -21,6 +21,6 @@ APPLICATION = Application(
     hooks="hooks",
     routes="routes",
     portal="portal",
-    demo_data="demo_data",
-    demo="demo",
+    demo_data="demo.data",
+    demo="demo.story",
 )

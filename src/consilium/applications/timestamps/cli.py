@@ -29,9 +29,10 @@ from consilium.appkit import (
     variant,
     when,
 )
-from consilium.applications.timestamps import client, files
+from consilium.applications.timestamps import client
 from consilium.applications.timestamps.errors import MISSING_FILE
-from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
+from consilium.applications.timestamps.formats import files
+from consilium.applications.timestamps.formats.proofs import Batch, Proof, Verifier
 from consilium.client import Session, read_given, read_policy
 from consilium.ledger.api import GENESIS_BYTES_MAX, Refused, genesis_from_json
 

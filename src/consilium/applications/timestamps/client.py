@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 
 from consilium.applications.timestamps.contract import Create
-from consilium.applications.timestamps.proofs import Batch, Proof, Timestamp, Verifier
+from consilium.applications.timestamps.formats.proofs import Batch, Proof, Timestamp, Verifier
 from consilium.client import Committed, Session, fetch_witness_proof
 
 __all__ = ["Batch", "Proof", "Timestamp", "Verifier", "create", "extend"]

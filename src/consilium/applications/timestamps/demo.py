@@ -9,7 +9,7 @@ import msgspec
 
 from consilium.appkit import DemoWitness, Retry, Stage, when
 from consilium.applications.timestamps import client
-from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
+from consilium.applications.timestamps.formats.proofs import Batch, Proof, Verifier
 
 INSTITUTIONS: Final = ("North Hospital", "South Clinic", "Harbour Laboratory", "Health Authority")
 WITNESSED: Final = True

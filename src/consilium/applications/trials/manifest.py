@@ -16,8 +16,8 @@ APPLICATION = Application(
     hooks="hooks",
     portal="portal",
     public_events=("trials.invited",),
-    routes="coordinator.routes",
-    demo="demo",
-    demo_data="demo_data",
+    routes="routes.declaration",
+    demo="demo.story",
+    demo_data="demo.data",
     converter="formats.readers",
 )

@@ -18,7 +18,7 @@ APPLICATION = Application(
     routes="routes",
     hooks="hooks",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
     converter="formats.readers",
 )

@@ -8,8 +8,8 @@ from typing import Final
 
 from consilium.appkit import PATIENT, FreeSlot
 from consilium.applications.visit import client, contract
+from consilium.applications.visit.client import queries
 from consilium.applications.visit.model import booking_token
-from consilium.applications.visit.operations import queries
 from consilium.client import CertifiedState, Session, Wallet, credentials, named_file, published_documents
 from consilium.contracts.api import DAY_MS, credentials as licences
 from consilium.ledger.api import SigningKey, StateReader

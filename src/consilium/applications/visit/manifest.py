@@ -11,9 +11,9 @@ APPLICATION = Application(
     errors="errors",
     unlinked="The details of a booking that was made without the account's wallet, until 30 days after the visit.",
     hooks="hooks",
-    staff_actions="staff",
+    staff_actions="routes.staff",
     routes="routes",
     portal="portal",
-    demo="demo",
-    demo_data="demo_data",
+    demo="demo.story",
+    demo_data="demo.data",
 )

@@ -31,7 +31,7 @@ FOLDERS: Final = (
     "storage",
     "testkit/cluster",
 )
-WITHOUT: Final = frozenset({"tests", "demo", "cli", "golden"})
+WITHOUT: Final = frozenset({"tests", "demo", "cli"})
 """The folders that are skipped because their examples contain personal names."""
 LETTERS_MIN: Final = 4
 _DOCUMENTED: Final = re.compile(r'""".*?"""', re.DOTALL)

@@ -42,7 +42,7 @@ async def tell(stage: Stage) -> None:
 def test_it_is_given_a_network_that_is_gone_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
     demo = SimpleNamespace(INSTITUTIONS=("Hillside", "Linden"), tell=tell)
     monkeypatch.setattr(application, "LocalCluster", Network)
-    monkeypatch.setitem(sys.modules, "consilium.applications.visit.demo", demo)
+    monkeypatch.setitem(sys.modules, "consilium.applications.visit.demo.story", demo)
     done = CliRunner().invoke(app, ["demo", "visits"])
     assert (done.exit_code, ended.pop()) == (0, "Hillside")
     assert "2 institutions start a network on this computer: Hillside and Linden." in done.stdout
@@ -58,6 +58,7 @@ def test_what_shows_nothing_is_refused(typed: tuple[str, ...]) -> None:
 
 def test_whoever_has_a_demo_is_found() -> None:
     for name in plugins.demos():
-        demo = plugins.installed()[name].module("demo")
+        plugin = plugins.installed()[name]
+        demo = plugin.module(str(plugin.manifest.demo))
         assert len(demo.INSTITUTIONS) >= 2
         assert demo.tell.__module__ == demo.__name__

@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 
 from consilium.appkit import plugins
 from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
-from consilium.applications.claims.store import BOOK_FILE
+from consilium.applications.claims.database.store import BOOK_FILE
 from consilium.applications.claims.tests.test_store import EARLIER_TABLES
 from consilium.cli.doctor import database_checks
 from consilium.cli.doctor.examined import Examined

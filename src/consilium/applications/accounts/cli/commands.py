@@ -40,13 +40,13 @@ from consilium.applications.accounts.cli.parsers import (
     TypedAmount,
     formatted_amounts,
 )
+from consilium.applications.accounts.client import queries
+from consilium.applications.accounts.client.queries import OpenHold
+from consilium.applications.accounts.client.statements import to_csv
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.errors import INCOMPLETE
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import OpenHold
-from consilium.applications.accounts.operations.statement import to_csv
 from consilium.client import SECRET_MODE, Committed, Session, free_path, new_id, write_new
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money

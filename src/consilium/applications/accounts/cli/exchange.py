@@ -25,9 +25,9 @@ from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import SCHEMA_MODULE, PaymentService
 from consilium.applications.accounts.cli.holds import VoucherArgument
 from consilium.applications.accounts.cli.parsers import AmountArgument, Issuer, formatted_amounts
+from consilium.applications.accounts.client import queries
 from consilium.applications.accounts.database.note_files import FOLDER
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
 from consilium.client import Committed, Session, free_path
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused

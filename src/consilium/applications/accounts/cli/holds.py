@@ -27,10 +27,10 @@ from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.cli import output, parsers
 from consilium.applications.accounts.cli.context import PaymentService
 from consilium.applications.accounts.cli.parsers import AmountArgument, Issuer, To, formatted_amounts
+from consilium.applications.accounts.client import queries
+from consilium.applications.accounts.client.queries import OpenPledge
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import OpenPledge
 from consilium.client import Committed, Session
 from consilium.formats import money
 from consilium.ledger.api import Refused

@@ -11,10 +11,10 @@ from typing import Any, Final, NamedTuple
 from rich.console import Group, RenderableType
 
 from consilium.appkit import Answer, naming, qr, table, when
+from consilium.applications.accounts.client.queries import Balance, Currency, OpenHold
+from consilium.applications.accounts.client.statements import VOUCHERS, Statement
 from consilium.applications.accounts.contract import Held, Rule, free, waiting
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations.queries import Balance, Currency, OpenHold
-from consilium.applications.accounts.operations.statement import VOUCHERS, Statement
 from consilium.client import SECRET_MODE, write_new
 from consilium.formats import money
 

@@ -23,12 +23,11 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.accounts import contract
-from consilium.applications.accounts.client import VOUCHERS_MAX
+from consilium.applications.accounts.client import VOUCHERS_MAX, queries
+from consilium.applications.accounts.client.queries import Currency, OpenHold
 from consilium.applications.accounts.errors import BAD_CODE, NO_PROGRAMME
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
-from consilium.applications.accounts.operations.queries import Currency, OpenHold
 from consilium.client import Session, named_file
 from consilium.contracts.api import ID_BYTES
 from consilium.formats import (

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from consilium.applications.accounts import client, contract
+from consilium.applications.accounts.client.queries import Currency
 from consilium.applications.accounts.contract import Part
-from consilium.applications.accounts.operations.queries import Currency
 from consilium.client.session import Session
 from consilium.testkit.memory.network import MemoryNetwork, network
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from consilium.applications.accounts import contract
 from consilium.applications.accounts.contract import currency_of, programme_of
-from consilium.applications.accounts.contract_v2 import DrawHold
+from consilium.applications.accounts.contract.version_2 import DrawHold
 from consilium.client.operations.identity import carried
 from consilium.contracts.kernel import facts
 from consilium.contracts.kernel.calendar import DAY_MS

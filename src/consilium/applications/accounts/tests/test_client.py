@@ -17,10 +17,10 @@ from consilium.appkit.cli.output import Report
 from consilium.appkit.hooks import Waits
 from consilium.applications.accounts import client, contract, hooks
 from consilium.applications.accounts.cli.context import Note, PaymentService
+from consilium.applications.accounts.client import statements
+from consilium.applications.accounts.client.statements import to_csv
 from consilium.applications.accounts.contract import Awaited, Part
 from consilium.applications.accounts.model import voucher
-from consilium.applications.accounts.operations import statement
-from consilium.applications.accounts.operations.statement import to_csv
 from consilium.applications.accounts.tests.bank import A_WHILE_MS, LIMIT, bank
 from consilium.applications.accounts.tests.cases import KEPT
 from consilium.client.certified_state import CertifiedState
@@ -58,11 +58,11 @@ async def test_what_is_paid_is_in_both_statements() -> None:
         assert (owed.closing, len(owed.entries), owed.faults) == (-1_050_00, 2, ())
 
 
-@pytest.mark.parametrize("looked_back_ms", [statement.LOOKED_BACK_MS, (1, A_WHILE_MS // 2, UINT_MAX)])
+@pytest.mark.parametrize("looked_back_ms", [statements.LOOKED_BACK_MS, (1, A_WHILE_MS // 2, UINT_MAX)])
 async def test_a_period_begins_with_what_was_there(
     looked_back_ms: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(statement, "LOOKED_BACK_MS", looked_back_ms)
+    monkeypatch.setattr(statements, "LOOKED_BACK_MS", looked_back_ms)
     async with bank() as here:
         await here.pay(here.north, here.south, 10_00)
         await here.care.pass_time(A_WHILE_MS)

@@ -16,10 +16,10 @@ from consilium.applications.accounts.cli import parsers as typed
 from consilium.applications.accounts.cli.commands import app
 from consilium.applications.accounts.cli.context import PaymentService
 from consilium.applications.accounts.cli.holds import app as waiting
+from consilium.applications.accounts.client import queries
 from consilium.applications.accounts.contract import Awaited, Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
 from consilium.applications.accounts.tests.bank import A_WHILE_MS, fund
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 from consilium.appkit import LazyStore
 from consilium.applications.accounts import client, contract
+from consilium.applications.accounts.client import queries
 from consilium.applications.accounts.database import stock
 from consilium.applications.accounts.database.stock import Stocked
 from consilium.applications.accounts.errors import NO_STOCK
 from consilium.applications.accounts.model import voucher
 from consilium.applications.accounts.model.voucher import Voucher
-from consilium.applications.accounts.operations import queries
 from consilium.client import Committed, Keep, Session, new_id
 from consilium.ledger.api import Refused
 

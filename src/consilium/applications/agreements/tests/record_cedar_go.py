@@ -8,8 +8,9 @@ import subprocess
 from pathlib import Path
 from unittest import mock
 
-from consilium.applications.agreements import simulation, source
 from consilium.applications.agreements.contract import guards
+from consilium.applications.agreements.formats import source
+from consilium.applications.agreements.workflows import simulation
 
 PROGRAM = Path(__file__).with_name("cedar_go")
 RECORDED = PROGRAM / "decisions.json"

@@ -7,7 +7,9 @@ import pytest
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Awaited
 from consilium.applications.accounts.tests.bank import bank
-from consilium.applications.agreements import client, details, source
+from consilium.applications.agreements import client
+from consilium.applications.agreements.formats import source
+from consilium.applications.agreements.workflows import details
 from consilium.config.simulated_clock import reach
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.errors import Refused

@@ -17,9 +17,12 @@ from rich.console import Console
 
 from consilium.appkit import Stage, Teller
 from consilium.applications.accounts import client as accounts
-from consilium.applications.agreements import client, demo, source
+from consilium.applications.agreements import client
 from consilium.applications.agreements.contract.model import AGREEMENTS
-from consilium.applications.prescription import client as prescription, demo as pharmacy_demo
+from consilium.applications.agreements.demo import story as demo
+from consilium.applications.agreements.formats import source
+from consilium.applications.prescription import client as prescription
+from consilium.applications.prescription.demo import story as pharmacy_demo
 from consilium.applications.prescription.formats import typed_orders
 from consilium.client import new_id
 from consilium.contracts.api import DAY_MS

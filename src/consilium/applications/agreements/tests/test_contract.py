@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from consilium.appkit import plugins
 from consilium.applications.accounts import contract as accounts
-from consilium.applications.accounts.contract_v2 import DrawHold
+from consilium.applications.accounts.contract.version_2 import DrawHold
 from consilium.applications.agreements import client, contract
 from consilium.applications.agreements.contract import guards
 from consilium.applications.agreements.tests import cases

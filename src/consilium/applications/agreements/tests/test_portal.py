@@ -7,7 +7,7 @@ from playwright.async_api import expect
 
 from consilium.appkit import DemoSite
 from consilium.applications.accounts import client as accounts
-from consilium.applications.agreements import source
+from consilium.applications.agreements.formats import source
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

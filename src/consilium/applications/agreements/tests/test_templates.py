@@ -9,9 +9,10 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from typer.testing import CliRunner
 
-from consilium.applications.agreements import analysis, sentences, source
 from consilium.applications.agreements.contract import guards
 from consilium.applications.agreements.contract.template import Template
+from consilium.applications.agreements.formats import source
+from consilium.applications.agreements.model import analysis, sentences
 from consilium.applications.agreements.tests import record_cedar_go
 from consilium.cli.main import app
 from consilium.ledger.errors import Refused

@@ -16,11 +16,11 @@ from consilium.appkit import Node, StoreLocation, argument, codes_in, option
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import PAYMENTS, is_over
+from consilium.applications.claims.database.store import BOOK_FILE, ClaimsDatabase, KnownClaim, Side
 from consilium.applications.claims.errors import BAD_CODE
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Reply
-from consilium.applications.claims.store import BOOK_FILE, ClaimsDatabase, KnownClaim, Side
 from consilium.applications.claims.workflows import billing, duplicates
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService

@@ -12,6 +12,7 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from consilium.applications.claims.contract import Use
+from consilium.applications.claims.database.store import KnownClaim, KnownCover
 from consilium.applications.claims.errors import NOTHING_ASKED
 from consilium.applications.claims.formats import fhir_builders as write
 from consilium.applications.claims.formats.fhir import read_bills, read_covers
@@ -28,7 +29,6 @@ from consilium.applications.claims.model.documents import (
     Names,
     Reply,
 )
-from consilium.applications.claims.store import KnownClaim, KnownCover
 from consilium.applications.claims.workflows.eligibility import Question, read_questions
 from consilium.contracts.api import NAME_CHARS_MAX
 from consilium.formats import Json, encode_document as encoded, lean, money, parts, typed_dates

@@ -30,6 +30,7 @@ from consilium.applications.claims.cli.batches import ItemOutcome
 from consilium.applications.claims.cli.context import BookOption, ClaimsContext, opened
 from consilium.applications.claims.cli.printout import IssuedCard
 from consilium.applications.claims.contract import CLAIMS
+from consilium.applications.claims.database.store import KnownClaim, KnownPayment
 from consilium.applications.claims.errors import NO_PLAN
 from consilium.applications.claims.formats.fhir_coverages import cover_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
@@ -39,9 +40,8 @@ from consilium.applications.claims.formats.fhir_responses import reply_of
 from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import Cover, Remittance, Reply
 from consilium.applications.claims.model.plan_terms import read as read_plan
+from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.model.totals import formatted_amounts
-from consilium.applications.claims.plans import examples
-from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.payer import TOGETHER_MAX, Account, AmountDue, review_reason
 from consilium.applications.claims.workflows.payer_match import require_own_coverage
 from consilium.client import Session, free_path, published_documents as documents, read_given, write_new
@@ -123,7 +123,7 @@ async def publish_plan(session: Session, raw: bytes, name: str, version: int) ->
 def _plan_file(what: str) -> bytes:
     """Read a plan from a file, or from the built-in example with this name."""
     if what in examples() and not Path(what).exists():
-        return files("consilium.applications.claims.plans").joinpath(f"{what}.json").read_bytes()
+        return files("consilium.applications.claims.model.plans").joinpath(f"{what}.json").read_bytes()
     return read_given(Path(what), DOCUMENT_BYTES_MAX)
 
 

@@ -27,11 +27,11 @@ from consilium.appkit import (
 )
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, opened, whole_card
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.errors import UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
 from consilium.applications.claims.model import archive
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.store import ClaimsDatabase, KnownCover
 from consilium.applications.claims.workflows import payer_transfer
 from consilium.applications.claims.workflows.billing import own_view
 from consilium.client import SECRET_MODE, Session, free_path, read_given, write_new

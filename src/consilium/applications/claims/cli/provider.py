@@ -29,6 +29,7 @@ from consilium.applications.claims.cli import batches, context, parsers, tables
 from consilium.applications.claims.cli.batches import ItemOutcome
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
 from consilium.applications.claims.contract import CLAIMS, Use
+from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
@@ -36,7 +37,6 @@ from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import TRANSFER_BYTES_MAX, Bill, Names
 from consilium.applications.claims.model.explanations import day_in_words
-from consilium.applications.claims.store import KnownCover
 from consilium.applications.claims.workflows import confirmations, eligibility
 from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.confirmations import SLIP_BYTES_MAX, ConfirmationFile

@@ -14,10 +14,10 @@ from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import BookOption, ClaimArgument, ClaimsContext, opened
 from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.contract import CLEARED_MAX
+from consilium.applications.claims.database.store import KnownClaim, KnownPayment
 from consilium.applications.claims.errors import UNKNOWN_PAYMENT
 from consilium.applications.claims.formats.fhir_export import write_remittance, write_reply
 from consilium.applications.claims.formats.fhir_parties import institution_reference
-from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.client import SECRET_MODE, Session, free_path, private_folder, write_new
 
 app = group()

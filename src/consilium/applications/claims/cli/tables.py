@@ -11,6 +11,7 @@ from rich.text import Text
 
 from consilium.appkit import Answer, folded, naming, one_line, output, plural
 from consilium.applications.claims.contract import Claim, units_left
+from consilium.applications.claims.database.store import KnownClaim, KnownPayment
 from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.formats.fhir_patients import patient_of
 from consilium.applications.claims.model import explanations
@@ -19,7 +20,6 @@ from consilium.applications.claims.model.documents import Bill, Decided, Line, R
 from consilium.applications.claims.model.reasons import SUSPECTED_DUPLICATE, UNCHECKED
 from consilium.applications.claims.model.services import LineDetail
 from consilium.applications.claims.model.totals import in_words, require_reply
-from consilium.applications.claims.store import KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import called as called
 from consilium.applications.claims.workflows.eligibility import Eligibility, Offer, sentence
 from consilium.formats import money

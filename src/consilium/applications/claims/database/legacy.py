@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from consilium.appkit import Config
-from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.tables import ClaimsTables, claim_of, cover_of, decoded
 from consilium.applications.claims.database.values import BOOK_FILE, ImportedHistory, KnownPayment
+from consilium.applications.claims.model.outbox import Unfinished
 from consilium.applications.claims.model.private_data import PaymentText
 from consilium.database import DatabaseTransaction, read_sqlite
 

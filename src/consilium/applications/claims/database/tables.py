@@ -8,7 +8,6 @@ from typing import Any, Final, TypeVar
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.queue import QueueTables
 from consilium.applications.claims.database.schema import (
     CLAIMS,
@@ -39,6 +38,7 @@ from consilium.applications.claims.formats.fhir_coverages import member_ids, pla
 from consilium.applications.claims.model.cards import Card, ProviderView
 from consilium.applications.claims.model.documents import same
 from consilium.applications.claims.model.nullifiers import mark_of
+from consilium.applications.claims.model.outbox import Unfinished
 from consilium.applications.claims.model.private_data import (
     BillText,
     CoverText,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final, Literal, NamedTuple
 
-from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.model.cards import Card, ProviderView
+from consilium.applications.claims.model.outbox import Unfinished
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 
 BOOK_FILE: Final = "claims.sqlite"

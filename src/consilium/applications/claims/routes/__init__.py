@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.appkit import Routes
-from consilium.applications.claims.access import PERMISSIONS, ROLES
-from consilium.applications.claims.desk import routes as desk
-from consilium.applications.claims.edi.parties import Settings
 from consilium.applications.claims.routes import fhir, payer, provider, x12_routes
+from consilium.applications.claims.routes.access import PERMISSIONS, ROLES
+from consilium.applications.claims.routes.desk import routes as desk_routes
+from consilium.applications.claims.routes.edi.parties import Settings
 
 ROUTES: Final = Routes(
     permissions=PERMISSIONS,
@@ -32,7 +32,7 @@ ROUTES: Final = Routes(
         *fhir.ROUTES,
         *provider.ROUTES,
         *payer.ROUTES,
-        *desk.ROUTES,
+        *desk_routes.ROUTES,
         *x12_routes.ROUTES,
     ),
 )

@@ -10,9 +10,9 @@ from consilium.appkit import Context, Response, RouteError
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.errors import NOT_PERMITTED
-from consilium.applications.claims.service import patients_of
-from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.routes.service import patients_of
 from consilium.applications.claims.workflows.payer_match import institution_names
 
 

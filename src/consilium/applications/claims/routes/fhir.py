@@ -12,10 +12,10 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from consilium.appkit import Context, FhirOperation, Request, Response
-from consilium.applications.claims.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.cli import parsers
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.payer import RESPONSES, parse_response, with_claim
+from consilium.applications.claims.database.store import KnownClaim, KnownCover
 from consilium.applications.claims.errors import BAD_DOCUMENT, NO_ANSWER, UNKNOWN_CLAIM
 from consilium.applications.claims.formats.fhir_claims import bill_of
 from consilium.applications.claims.formats.fhir_coverages import claimed_member_ids
@@ -26,10 +26,10 @@ from consilium.applications.claims.formats.fhir_resource import Resource
 from consilium.applications.claims.formats.input_items import InputItems
 from consilium.applications.claims.model.documents import Bill, Reply
 from consilium.applications.claims.routes import fhir_answers as answers
+from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.routes.claim_views import claim_for, require_visible
 from consilium.applications.claims.routes.fhir_answers import naming_fields, reporting_notes
-from consilium.applications.claims.service import ClaimsService, office_of, patients_of, service_of
-from consilium.applications.claims.store import KnownClaim, KnownCover
+from consilium.applications.claims.routes.service import ClaimsService, office_of, patients_of, service_of
 from consilium.applications.claims.workflows import eligibility, members
 from consilium.applications.claims.workflows.billing import used_on
 from consilium.applications.claims.workflows.coverage_match import as_payer_names, match_coverage

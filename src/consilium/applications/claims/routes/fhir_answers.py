@@ -16,12 +16,12 @@ from consilium.appkit import Context, Request, Response, RouteError
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.errors import BAD_DOCUMENT
 from consilium.applications.claims.formats.fhir_export import write_explanation, write_reply
 from consilium.applications.claims.formats.fhir_parties import institution_reference
 from consilium.applications.claims.formats.fhir_resource import resource_in
 from consilium.applications.claims.model.documents import Reply
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.workflows.members import is_final
 from consilium.applications.claims.workflows.payer_match import institution_names
 from consilium.formats import Json, lean, strict

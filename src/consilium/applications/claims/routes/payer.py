@@ -10,20 +10,20 @@ import msgspec
 from msgspec.structs import replace
 
 from consilium.appkit import Context, Request, Response, Route, RouteError
-from consilium.applications.claims.access import ADJUDICATE, COVER, PAY, READ
 from consilium.applications.claims.cli import parsers, tables
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.payer import issue_card, ledger_account, plan_named, publish_plan
+from consilium.applications.claims.database.store import KnownPayment
 from consilium.applications.claims.formats.fhir import read_covers
 from consilium.applications.claims.formats.fhir_builders import reference
 from consilium.applications.claims.formats.fhir_coverages import written_member_ids
 from consilium.applications.claims.model.documents import Reply, Word
 from consilium.applications.claims.model.plan_terms import read as read_plan
 from consilium.applications.claims.model.totals import in_words
+from consilium.applications.claims.routes.access import ADJUDICATE, COVER, PAY, READ
 from consilium.applications.claims.routes.claim_views import ClaimSummary, claim_for, summary_response
 from consilium.applications.claims.routes.provider import LISTED_MAX
-from consilium.applications.claims.service import office_of, patients_of, service_of
-from consilium.applications.claims.store import KnownPayment
+from consilium.applications.claims.routes.service import office_of, patients_of, service_of
 from consilium.applications.claims.workflows.payer import AmountDue, review_reason
 from consilium.applications.claims.workflows.payer_match import institution_names, require_own_coverage
 from consilium.contracts.api import DOCUMENT_BYTES_MAX

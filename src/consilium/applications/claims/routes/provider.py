@@ -9,7 +9,6 @@ import msgspec
 
 from consilium.appkit import Context, Request, Response, Route
 from consilium.applications.claims import client
-from consilium.applications.claims.access import BILL, READ
 from consilium.applications.claims.formats.fhir_builders import reference
 from consilium.applications.claims.formats.fhir_coverages import written_member_ids
 from consilium.applications.claims.formats.fhir_patients import patient_of
@@ -17,6 +16,7 @@ from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import NAMES_MAX, Word
 from consilium.applications.claims.model.private_data import REASON_CHARS_MAX
+from consilium.applications.claims.routes.access import BILL, READ
 from consilium.applications.claims.routes.claim_views import (
     ClaimSummary,
     claim_for,
@@ -24,7 +24,7 @@ from consilium.applications.claims.routes.claim_views import (
     summaries,
     summary_response,
 )
-from consilium.applications.claims.service import office_of
+from consilium.applications.claims.routes.service import office_of
 from consilium.applications.claims.workflows.payer_match import institution_names
 from consilium.formats import Json
 

@@ -12,16 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Final
 import msgspec
 
 from consilium.appkit import Context, Job, JobContext, Request, Response, Route, RouteError
-from consilium.applications.claims.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.cli.context import ClaimsContext
 from consilium.applications.claims.cli.queries import payment_named
 from consilium.applications.claims.cli.tables import ClaimStatus
-from consilium.applications.claims.edi import claims_out, interchanges, values
-from consilium.applications.claims.edi.claim_documents import TYPES, KeptClaim
-from consilium.applications.claims.edi.claims_out import ReceivedClaim
-from consilium.applications.claims.edi.exchange import Exchange
-from consilium.applications.claims.edi.parties import Directory
-from consilium.applications.claims.edi.remittances_out import SettledClaim, Transfer, remittance_advice
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.errors import (
     NO_ANSWER,
     NOT_BILLABLE,
@@ -31,10 +25,16 @@ from consilium.applications.claims.errors import (
 )
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.formats.x12_names import control_number
+from consilium.applications.claims.routes.access import ADJUDICATE, BILL, PAY, READ
 from consilium.applications.claims.routes.claim_views import claim_for, only_visible
+from consilium.applications.claims.routes.edi import claims_out, interchanges, values
+from consilium.applications.claims.routes.edi.claim_documents import TYPES, KeptClaim
+from consilium.applications.claims.routes.edi.claims_out import ReceivedClaim
+from consilium.applications.claims.routes.edi.exchange import Exchange
+from consilium.applications.claims.routes.edi.parties import Directory
+from consilium.applications.claims.routes.edi.remittances_out import SettledClaim, Transfer, remittance_advice
 from consilium.applications.claims.routes.fhir_answers import reporting_notes
-from consilium.applications.claims.service import office_of, patients_of, service_of
-from consilium.applications.claims.store import KnownClaim
+from consilium.applications.claims.routes.service import office_of, patients_of, service_of
 from consilium.applications.claims.workflows.billing import called
 from consilium.applications.claims.workflows.members import is_final
 from consilium.applications.claims.workflows.payer_match import institution_names

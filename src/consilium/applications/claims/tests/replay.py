@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consilium.applications.claims import client, contract
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.authorisations import services
@@ -30,7 +31,6 @@ from consilium.applications.claims.model.documents import (
     Reply,
     same,
 )
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.replay_parties import PAYER, PROVIDER, Parties, person_of
 from consilium.applications.claims.workflows import eligibility
 from consilium.formats.money import digits_of, written

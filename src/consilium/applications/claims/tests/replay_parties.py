@@ -12,8 +12,8 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from consilium.applications.claims.database.store import ClaimsDatabase
 from consilium.applications.claims.model.documents import Names
-from consilium.applications.claims.store import ClaimsDatabase
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client.rpc import RpcClient

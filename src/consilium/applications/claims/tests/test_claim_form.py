@@ -12,7 +12,10 @@ from msgspec.structs import replace
 
 from consilium.appkit import RouteError
 from consilium.applications.claims import client
-from consilium.applications.claims.desk.claim_form import (
+from consilium.applications.claims.database.store import KnownClaim
+from consilium.applications.claims.formats.fhir_explanation import original
+from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.routes.desk.claim_form import (
     CPT,
     ClaimForm,
     FormLine,
@@ -20,9 +23,6 @@ from consilium.applications.claims.desk.claim_form import (
     bill_of,
     diagnoses_of,
 )
-from consilium.applications.claims.formats.fhir_explanation import original
-from consilium.applications.claims.model.documents import Bill
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import coded
 from consilium.applications.claims.tests.town import (
     CLINIC,

@@ -13,7 +13,7 @@ import pytest
 from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.claims import demo
+from consilium.applications.claims.demo import story as demo
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.model.totals import require_bill
 from consilium.testkit.local_cluster import LocalCluster

@@ -13,10 +13,10 @@ from consilium.appkit.cli import inputs, signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.claims import client
 from consilium.applications.claims.cli.payer_transfer import app
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Decided, Reply
 from consilium.applications.claims.model.private_data import BillText, CoverText, signed
-from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.documents import Bill, Insurance
 from consilium.applications.claims.model.private_data import CoverText
-from consilium.applications.claims.store import KnownCover
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.applications.claims.workflows import coverage_match
 from consilium.client.wallet import Wallet

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import client, privacy
 from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.private_data import BillText, DetailedBillText
 from consilium.applications.claims.model.service_marks import ServiceMarks
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import Json, coded, money, party, raw
 from consilium.applications.claims.tests.town import (
     CLINIC,

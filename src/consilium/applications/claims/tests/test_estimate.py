@@ -20,11 +20,11 @@ EMPLOYER = {
     ("COSM-1", 300_00): (300_00, 300_00),
     ("SURGERY", 50_000_00): (3_000_00, 3_000_00),
 }
-"""The lowest and highest share under `plans/employer.json`, by code and price."""
+"""The lowest and highest share under `model/plans/employer.json`, by code and price."""
 
 
 def test_python_and_the_browser_agree(run_node: Callable[..., str]) -> None:
-    raw = (FOLDER / "plans" / "employer.json").read_bytes()
+    raw = (FOLDER / "model" / "plans" / "employer.json").read_bytes()
     plan = plan_terms.read(raw)
     assert {case: estimate_under(plan, f"{SYSTEM}|{case[0]}", case[1]) for case in EMPLOYER} == EMPLOYER
     cases = [(f"{SYSTEM}|{code}", price / 100, "USD") for code, price in EMPLOYER]

@@ -22,7 +22,7 @@ from consilium.applications.claims.formats.fhir_export import (
 from consilium.applications.claims.model import totals as sums
 from consilium.applications.claims.model.adjudication import Plan, decide
 from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply, same
-from consilium.applications.claims.plans import examples
+from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.test_plan import DAY, any_plan, bill, bills, cover, line
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource

@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.applications.claims import client
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownPayment
 from consilium.applications.claims.model.documents import Paid, Remittance
-from consilium.applications.claims.store import ClaimsDatabase, KnownPayment
 from consilium.applications.claims.tests.town import (
     CLINIC,
     OTHER,

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from consilium.applications.claims.database import schema
-from consilium.applications.claims.edi.exchange import Exchange
-from consilium.applications.claims.edi.interchanges import answer_file
 from consilium.applications.claims.formats import x12
 from consilium.applications.claims.privacy import export
-from consilium.applications.claims.service import ClaimsService
+from consilium.applications.claims.routes.edi.exchange import Exchange
+from consilium.applications.claims.routes.edi.interchanges import answer_file
+from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.tests import town as towns
 from consilium.applications.claims.tests.x12_messages import Billed, Person, claims
 from consilium.ledger.api import Refused

@@ -13,10 +13,10 @@ import pytest
 from msgspec.structs import replace
 
 from consilium import sdk
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.formats.fhir_payer_transfer import read_bundle
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownCover
 from consilium.applications.claims.tests.resources import (
     HERE,
     adjudication,

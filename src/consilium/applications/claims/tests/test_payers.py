@@ -9,10 +9,10 @@ import pytest
 
 from consilium.applications.claims import client
 from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model.nullifiers import mark_of, marked, verify_proofs
 from consilium.applications.claims.model.private_data import BillText
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.resources import Json, coded, item, party, raw
 from consilium.applications.claims.tests.town import (
     CLINIC,

@@ -22,8 +22,8 @@ from consilium.applications.claims.model.adjudication import (
     used,
 )
 from consilium.applications.claims.model.documents import Bill, Cover, Decided, Insurance, Line, Reply, same
+from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.model.totals import require_reply
-from consilium.applications.claims.plans import examples
 from consilium.applications.claims.tests.test_terms import plan
 from consilium.ledger import codec
 from tests.conftest import test_data as test_data

@@ -13,8 +13,8 @@ from pyx12.params import params
 from pyx12.x12n_document import x12n_document
 
 from consilium import sdk
-from consilium.applications.claims.edi.claims_in import IMMEDIATE_MAX
 from consilium.applications.claims.formats import x12
+from consilium.applications.claims.routes.edi.claims_in import IMMEDIATE_MAX
 from consilium.applications.claims.tests import x12_messages as messages
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
 from consilium.applications.claims.tests.test_routes_fhir import SUBMIT, claim as fhir_claim, item

@@ -9,10 +9,7 @@ from msgspec.structs import replace
 
 from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.schema import SCHEMA
-from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Paid, Remittance, Reply
-from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
-from consilium.applications.claims.store import (
+from consilium.applications.claims.database.store import (
     BOOK_FILE,
     ClaimsDatabase,
     ImportedHistory,
@@ -20,6 +17,9 @@ from consilium.applications.claims.store import (
     KnownCover,
     KnownPayment,
 )
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Paid, Remittance, Reply
+from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.client import Wallet
 from consilium.database import backends

@@ -12,9 +12,9 @@ from rich.console import Console
 from consilium.appkit.cli.output import Answer
 from consilium.applications.claims.cli import tables
 from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.model.documents import Reply
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.applications.claims.store import KnownClaim
 from consilium.applications.claims.tests.test_plan import bill, line
 from consilium.applications.claims.tests.test_words import SENT_MS, state
 from consilium.ledger.errors import Refused

@@ -10,8 +10,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.claims import plans
-from consilium.applications.claims.model import plan_terms
+from consilium.applications.claims.model import plan_terms, plans
 from consilium.applications.claims.model.plan_terms import Period, Plan, read, version_for
 from consilium.ledger.errors import Refused
 

@@ -13,7 +13,7 @@ from consilium.applications.claims.contract import Claim
 from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import decide, patient_pays
 from consilium.applications.claims.model.documents import Bill, Decided, Insurance, Reply
-from consilium.applications.claims.plans import examples
+from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.test_plan import bill, cover, line
 from consilium.contracts.kernel.calendar import DAY_MS
 

@@ -8,10 +8,10 @@ from datetime import timedelta
 import pytest
 
 from consilium.applications.claims import client
-from consilium.applications.claims.edi.exchange import Exchange
-from consilium.applications.claims.edi.interchanges import answer_file
 from consilium.applications.claims.formats import x12
-from consilium.applications.claims.service import ClaimsService
+from consilium.applications.claims.routes.edi.exchange import Exchange
+from consilium.applications.claims.routes.edi.interchanges import answer_file
+from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.tests import town as towns
 from consilium.applications.claims.tests.test_intake import ADA, VISIT, everyone
 from consilium.applications.claims.tests.x12_messages import claims, remittance

@@ -10,10 +10,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.formats import fhir
 from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.plans import examples
-from consilium.applications.claims.store import ClaimsDatabase, KnownClaim
+from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.tests.resources import (
     HERE,
     Json,
@@ -71,7 +71,7 @@ def covered(name: str = "cov", payer: str = "plan", **other: Any) -> Json:
 
 def published() -> bytes:
     """The example for employers, as of this year."""
-    found = Path(__file__).parents[1] / "plans" / "employer.json"
+    found = Path(__file__).parents[1] / "model" / "plans" / "employer.json"
     assert "employer" in examples()
     return json.dumps({**json.loads(found.read_text()), "from": f"{TODAY.year}-01-01"}).encode()
 

@@ -38,6 +38,13 @@ from consilium.applications.claims.contract import (
     Used,
     is_active,
 )
+from consilium.applications.claims.database.store import (
+    ClaimsDatabase,
+    DatabaseOutbox,
+    KnownClaim,
+    KnownCover,
+    RelatedRecords,
+)
 from consilium.applications.claims.errors import (
     AUTHORISATION_OVER,
     CARD_REPLACED,
@@ -68,13 +75,6 @@ from consilium.applications.claims.model.documents import (
 from consilium.applications.claims.model.nullifiers import mark_of
 from consilium.applications.claims.model.private_data import BillText, SignedReply
 from consilium.applications.claims.model.services import EARLIEST_ZONE_LEAD, LATEST_ZONE_LAG
-from consilium.applications.claims.store import (
-    ClaimsDatabase,
-    DatabaseOutbox,
-    KnownClaim,
-    KnownCover,
-    RelatedRecords,
-)
 from consilium.applications.claims.workflows import coverage_match, duplicates
 from consilium.applications.claims.workflows.payer_match import PayerCheck
 from consilium.applications.claims.workflows.published_plans import Plans

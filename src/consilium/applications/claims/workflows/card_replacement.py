@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import PLACE_TAKEN
+from consilium.applications.claims.database.store import ClaimsDatabase, DatabaseOutbox, KnownCover
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_coverages import plain_member_id
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import is_replaced, marked_replaced, unmarked
 from consilium.applications.claims.model.private_data import EARLIER_CARDS_MAX, EarlierCards
-from consilium.applications.claims.store import ClaimsDatabase, DatabaseOutbox, KnownCover
 from consilium.applications.claims.workflows.billing import resume
 from consilium.client import Session, require_not_erased
 from consilium.ledger.api import Refused

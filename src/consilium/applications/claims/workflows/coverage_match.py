@@ -11,10 +11,10 @@ from datetime import date
 
 from msgspec.structs import replace
 
+from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import Bill, Names, differ, same
-from consilium.applications.claims.store import KnownCover
 from consilium.formats import bounded
 
 

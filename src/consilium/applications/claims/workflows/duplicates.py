@@ -7,8 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from consilium.applications.claims import client, contract_v2
-from consilium.applications.claims.contract import LINES, Claim
+from consilium.applications.claims import client
+from consilium.applications.claims.contract import LINES, Claim, version_2
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
 from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.nullifiers import mark_of, marked, prove
@@ -16,10 +17,9 @@ from consilium.applications.claims.model.private_data import BillText, DetailedB
 from consilium.applications.claims.model.reasons import Reason
 from consilium.applications.claims.model.service_marks import OFFSET_MAX, ServiceMarks
 from consilium.applications.claims.model.services import BilledService, service_of
-from consilium.applications.claims.store import ClaimsDatabase, KnownClaim
 from consilium.client import Session, contract_version
 
-_CONTRACT: Final = contract_v2.CONTRACT
+_CONTRACT: Final = version_2.CONTRACT
 
 
 async def with_marks(session: Session, person: bytes, text: BillText) -> BillText:

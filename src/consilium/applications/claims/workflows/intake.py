@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import is_active
+from consilium.applications.claims.database.store import KnownClaim, KnownCover, QueuedClaim
 from consilium.applications.claims.errors import NUMBER_TAKEN, UNKNOWN_CARD, UNKNOWN_CLAIM
 from consilium.applications.claims.formats import x12_names
 from consilium.applications.claims.formats.fhir import read_bills
 from consilium.applications.claims.model.documents import Bill, Insurance, Related, spellings
-from consilium.applications.claims.store import KnownClaim, KnownCover, QueuedClaim
 from consilium.applications.claims.workflows.billing import Billing, called, finish
 from consilium.applications.claims.workflows.members import is_final
 from consilium.formats import bounded, strict

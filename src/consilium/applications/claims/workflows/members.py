@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from datetime import date
 from typing import TYPE_CHECKING, NamedTuple
 
+from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.errors import NOT_COVERED, UNKNOWN_CARD
 from consilium.applications.claims.formats.fhir_parties import payer_in
 from consilium.applications.claims.formats.fhir_patients import NamedPatient, is_covered_person
 from consilium.applications.claims.model.adjudication import covers
 from consilium.applications.claims.model.documents import is_replaced
-from consilium.applications.claims.store import KnownCover
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.client import in_parts
 from consilium.ledger.api import Refused

@@ -35,6 +35,13 @@ from consilium.applications.claims.contract import (
     Entry,
     Money,
 )
+from consilium.applications.claims.database.store import (
+    ClaimsDatabase,
+    DatabaseOutbox,
+    KnownClaim,
+    KnownCover,
+    KnownPayment,
+)
 from consilium.applications.claims.errors import (
     FORGED_MARK,
     NO_PLAN,
@@ -71,13 +78,6 @@ from consilium.applications.claims.model.private_data import (
     unseal,
 )
 from consilium.applications.claims.model.services import LATEST_ZONE_LAG
-from consilium.applications.claims.store import (
-    ClaimsDatabase,
-    DatabaseOutbox,
-    KnownClaim,
-    KnownCover,
-    KnownPayment,
-)
 from consilium.applications.claims.workflows import duplicates
 from consilium.applications.claims.workflows.billing import resume, used_on
 from consilium.applications.claims.workflows.payer_match import PayerCheck

@@ -26,6 +26,12 @@ from nacl.utils import random
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import NOT_AN_INSTITUTION, SETTLED, units_left
+from consilium.applications.claims.database.store import (
+    ClaimsDatabase,
+    ImportedHistory,
+    KnownClaim,
+    KnownCover,
+)
 from consilium.applications.claims.errors import (
     BAD_MOVE,
     MOVE_ELSEWHERE,
@@ -45,7 +51,6 @@ from consilium.applications.claims.model.authorisations import AuthorisedService
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill, Names, Reply, is_replaced
 from consilium.applications.claims.model.private_data import HINT_BYTES, hint, hinted
-from consilium.applications.claims.store import ClaimsDatabase, ImportedHistory, KnownClaim, KnownCover
 from consilium.client import (
     CertifiedState,
     Disclosure,

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 
 from consilium.applications.claims import client
 from consilium.applications.claims.contract import CHANGED, PAYMENTS, Changed, Claim
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.errors import UNKNOWN_CLAIM
-from consilium.applications.claims.store import ClaimsDatabase, KnownClaim, KnownPayment
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
 from consilium.client import Bookmark, EventCursor, Session, in_parts

@@ -24,10 +24,10 @@ from consilium.appkit import (
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli import output
 from consilium.applications.datasets.cli.parsers import Diseases, OfferArgument, RequestArgument
+from consilium.applications.datasets.client import queries
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery, ontology
-from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client import Session, read_given
 
 app = group()

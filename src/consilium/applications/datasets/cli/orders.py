@@ -32,9 +32,9 @@ from consilium.applications.datasets.cli.parsers import (
     WordArgument,
 )
 from consilium.applications.datasets.cli.payouts import store_at
+from consilium.applications.datasets.client import queries, researcher_checks
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
-from consilium.applications.datasets.operations import queries, researcher_checks
 from consilium.client import SECRET_MODE, Session, free_path, read_given, read_json, write_new, write_over
 from consilium.ledger.api import Refused
 
@@ -228,7 +228,7 @@ async def earn(
         if vouchers is not None:
             write_over(vouchers, "".join(f"{code}\n" for code in kept).encode(), SECRET_MODE)
 
-    from consilium.applications.datasets.payouts.store import forget, require_unreserved
+    from consilium.applications.datasets.database.store import forget, require_unreserved
 
     if offer.share and store is not None:
         await store.run(partial(require_unreserved, orders=orders))

@@ -8,11 +8,11 @@ from typing import Any, Final
 from rich.console import Group
 
 from consilium.appkit import Answer, Standing, plain_value as plain, table, when
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.contract import Ordered, duo
 from consilium.applications.datasets.contract.duo import Terms
 from consilium.applications.datasets.model import duo_codes, visa_requirements
 from consilium.applications.datasets.model.visas import CheckedVisa
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.contracts.api import DAY_MS
 
 NEXT: Final[Mapping[str, str]] = {

@@ -25,8 +25,8 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.datasets import client
-from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, STORE_NAME
+from consilium.applications.datasets.client import queries
+from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, STORE_NAME
 from consilium.client import Session
 from consilium.ledger.api import Refused
 

@@ -27,10 +27,10 @@ from consilium.applications.datasets.cli.parsers import (
     OfferArgument,
     RequestArgument,
 )
+from consilium.applications.datasets.client import queries, researcher_checks
 from consilium.applications.datasets.contract import FORBIDDEN, duo
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import visa_requirements, visas
-from consilium.applications.datasets.operations import queries, researcher_checks
 from consilium.client import Session, encode_json, read_given, write_new
 
 app = group()

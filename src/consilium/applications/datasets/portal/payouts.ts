@@ -1,4 +1,4 @@
-// Loads a patient's vouchers (payouts/calls.py), and the offers that could include their data.
+// Loads a patient's vouchers (workflows/calls.py), and the offers that could include their data.
 
 import { keyOf } from "consilium-web/client/carrying.js";
 import { readCode } from "consilium-web/client/codes.js";

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 import msgspec
 
 from consilium.applications.datasets import contract
+from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.contract.duo import CONDITIONS, Condition
-from consilium.applications.datasets.operations import queries
 from consilium.client import Session
 from consilium.contracts.api import DAY_MS
 

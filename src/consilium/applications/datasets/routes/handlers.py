@@ -9,11 +9,11 @@ import msgspec
 
 from consilium.appkit import Context, JobContext, LazyStore, Request, RouteError
 from consilium.applications.datasets import client, contract
+from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.errors import NOT_MET
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
-from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.payouts.model import SCHEMA_MODULE
+from consilium.applications.datasets.model.payouts import SCHEMA_MODULE
 from consilium.applications.datasets.routes import bodies
 from consilium.client import in_parts
 from consilium.contracts.api import DAY_MS, ID_BYTES

@@ -10,9 +10,9 @@ from typing import Any
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.contract import Part, currency_of
 from consilium.applications.datasets import client
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model.delivery import Row
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.session import Session

@@ -16,13 +16,13 @@ from typing import Any, ClassVar, Final
 
 from consilium.appkit import plugins
 from consilium.applications.datasets import client
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.contract.duo import Asked, Condition, RequestDecision
 from consilium.applications.datasets.formats import documents as forms, duos
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import duo_codes, ontology, visa_requirements, visas
 from consilium.applications.datasets.model.ontology import Ontology
 from consilium.applications.datasets.model.visas import CheckedVisa, Visa
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.applications.datasets.tests.replay_parties import Parties
 from consilium.applications.datasets.tests.replay_sales import Sale
 from consilium.client.operations.charts import research

@@ -8,10 +8,10 @@ from typing import Any, Final
 
 from consilium.appkit import plugins
 from consilium.applications.datasets import client
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.contract import Placed
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.client.certified_state import CertifiedState
 from consilium.client.operations.charts import research
 from consilium.client.operations.consent import consent

@@ -14,14 +14,13 @@ from typing import Any, Final
 from consilium.appkit import plugins
 from consilium.appkit.cli.inputs import moment
 from consilium.applications.datasets import client, contract
-from consilium.applications.datasets.client import Placed
+from consilium.applications.datasets.client import Placed, queries
+from consilium.applications.datasets.client.queries import ListedOffer
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.formats.documents import OfferDescription
 from consilium.applications.datasets.model import delivery
 from consilium.applications.datasets.model.delivery import Row
 from consilium.applications.datasets.model.ontology import Ontology
-from consilium.applications.datasets.operations import queries
-from consilium.applications.datasets.operations.queries import ListedOffer
 from consilium.applications.datasets.tests.replay_parties import CURRENCY, DIGITS, Parties
 from consilium.client.session import Session
 from consilium.formats import money

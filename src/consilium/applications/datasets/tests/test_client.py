@@ -10,9 +10,9 @@ import pytest
 from consilium.applications.accounts import client as accounts
 from consilium.applications.accounts.model import voucher
 from consilium.applications.datasets import client, contract
+from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import delivery
-from consilium.applications.datasets.operations import queries
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, PURSE, market
 from consilium.client.operations.consent import consent
 from consilium.client.operations.network import governance

@@ -14,11 +14,13 @@ from consilium.appkit import LazyStore, PatientRequest, StoreLocation
 from consilium.applications.accounts import hooks as accounts
 from consilium.applications.accounts.contract import PROGRAMMES
 from consilium.applications.datasets import client
+from consilium.applications.datasets.client import paying
+from consilium.applications.datasets.database import store as tables
 from consilium.applications.datasets.formats.documents import offer_of
-from consilium.applications.datasets.payouts import calls, paying, store as tables
-from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, Earnings, cover_needed
+from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, Earnings, cover_needed
 from consilium.applications.datasets.routes import bodies, declaration, handlers
 from consilium.applications.datasets.tests.market import OFFERED, Market, market
+from consilium.applications.datasets.workflows import calls
 from consilium.client.session import Session
 from consilium.contracts.kernel.earning import programme_of
 from consilium.testkit.memory.network import code_of

@@ -6,8 +6,8 @@ import json
 import pytest
 
 from consilium.applications.datasets import client
+from consilium.applications.datasets.client import charts
 from consilium.applications.datasets.formats import documents
-from consilium.applications.datasets.operations import charts
 from consilium.applications.datasets.tests.market import market
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload

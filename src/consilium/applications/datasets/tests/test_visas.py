@@ -13,10 +13,10 @@ from joserfc import jwt
 from joserfc.errors import SecurityWarning
 from joserfc.jwk import ECKey, RSAKey
 
+from consilium.applications.datasets.client import queries, researcher_checks
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import visa_requirements, visas
 from consilium.applications.datasets.model.visa_requirements import VisaRequirement
-from consilium.applications.datasets.operations import queries, researcher_checks
 from consilium.ledger.errors import Refused
 
 NOW_S = 1_800_000_000

@@ -22,10 +22,10 @@ from consilium.appkit import (
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.cli import context, output
 from consilium.applications.devices.cli.context import AllOption, BookOption, LooksArgument, WhoOption, opened
+from consilium.applications.devices.database import alerts, assignments
+from consilium.applications.devices.database.alerts import Plan
 from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.model.entries import SALT_BYTES
-from consilium.applications.devices.store import alerts, assignments
-from consilium.applications.devices.store.alerts import Plan
 from consilium.applications.devices.workflows.hub import external_alerts, log_alert, sync_alerts
 from consilium.client import Session, new_id, require_not_erased
 from consilium.ledger.api import Refused

@@ -9,11 +9,11 @@ from typing import Annotated, Final, NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consilium.appkit import Node, StoreLocation, argument, identity_id, option
+from consilium.applications.devices.database import alerts
+from consilium.applications.devices.database.alerts import State, StoredAlert
+from consilium.applications.devices.database.store import DATABASE_FILE, DeviceDatabase, Owner
 from consilium.applications.devices.errors import ANOTHERS_BOOK
 from consilium.applications.devices.model.readings import WORD_CHARS_MAX
-from consilium.applications.devices.store import alerts
-from consilium.applications.devices.store.alerts import State, StoredAlert
-from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase, Owner
 from consilium.applications.devices.workflows.zones import local_time_zone
 from consilium.client import Session
 from consilium.contracts.api import identity

@@ -34,8 +34,8 @@ from consilium.appkit import (
 from consilium.applications.devices import client
 from consilium.applications.devices.cli import output
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened
-from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.pruning import KEPT_MS, KEPT_MS_MIN
+from consilium.applications.devices.database import assignments
+from consilium.applications.devices.database.pruning import KEPT_MS, KEPT_MS_MIN
 from consilium.applications.devices.workflows import file_import, listener, proofs
 from consilium.applications.devices.workflows.hub import Gateway, TickResult, is_network_outage
 from consilium.client import Session, Wallet, free_path, read_given, save, write_new

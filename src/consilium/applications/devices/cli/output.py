@@ -12,13 +12,13 @@ from msgspec import to_builtins
 from consilium.appkit import Answer, Whole, error_value, naming, table, when
 from consilium.applications.devices import contract
 from consilium.applications.devices.client import KnownGateway
+from consilium.applications.devices.database.alerts import Plan, StoredAlert
+from consilium.applications.devices.database.days import Gap, ReadingFlag, StoredReading
+from consilium.applications.devices.database.patients import Row
 from consilium.applications.devices.model.acceptance import Verdict, device_run_number
 from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.entries import Came
 from consilium.applications.devices.model.serial_numbers import printed
-from consilium.applications.devices.store.alerts import Plan, StoredAlert
-from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
-from consilium.applications.devices.store.patients import Row
 from consilium.applications.devices.workflows.hub import TickResult
 from consilium.applications.devices.workflows.listener import Tally
 from consilium.applications.devices.workflows.proofs import VerifiedEntry

@@ -21,9 +21,9 @@ from consilium.appkit import (
 from consilium.applications.devices.cli import output, plot_commands
 from consilium.applications.devices.cli.context import BookOption, DeviceArgument, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
+from consilium.applications.devices.database import assignments, device_names, device_zones, patients
+from consilium.applications.devices.database.days import StoredReading, gaps, readings
 from consilium.applications.devices.model.acceptance import Binding
-from consilium.applications.devices.store import assignments, device_names, device_zones, patients
-from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.applications.devices.workflows import assignment
 from consilium.client import Session, lacks_reason
 from consilium.contracts.api import DAY_MS, classes

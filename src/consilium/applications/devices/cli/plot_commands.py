@@ -27,11 +27,11 @@ from consilium.applications.devices.cli import plot_selection, plots
 from consilium.applications.devices.cli.context import BookOption, opened, zone_named
 from consilium.applications.devices.cli.past_times import HELP as past_times, PastTime, past
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target, describe_plot
+from consilium.applications.devices.database import assignments, days
+from consilium.applications.devices.database.days import ReadingFlag, StoredReading
 from consilium.applications.devices.formats.readers import read
 from consilium.applications.devices.model.readings import Reading
 from consilium.applications.devices.model.timestamps import HOUR_MS, AssumedZone, at, day_of
-from consilium.applications.devices.store import assignments, days
-from consilium.applications.devices.store.days import ReadingFlag, StoredReading
 from consilium.applications.devices.workflows.zones import local_time_zone
 from consilium.client import Session, read_given, write_new
 from consilium.formats import strict

@@ -10,10 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from consilium.applications.devices.cli.plot_descriptions import Plot, Target
+from consilium.applications.devices.database.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import MeasurementType, kind_of
 from consilium.applications.devices.model.series import series_of
-from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 
 TOGETHER: Final = (measurements.SYSTOLIC, measurements.DIASTOLIC)
 TARGETS: Final[dict[MeasurementType, Target]] = {measurements.GLUCOSE: (Decimal(70), Decimal(180))}

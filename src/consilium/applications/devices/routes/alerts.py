@@ -10,11 +10,11 @@ import msgspec
 
 from consilium.appkit import Context, Request, Response
 from consilium.applications.devices import client, contract
+from consilium.applications.devices.database import alerts, assignments
+from consilium.applications.devices.database.days import readings
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.routes.monitoring import opened
-from consilium.applications.devices.store import alerts, assignments
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.workflows.hub import external_alerts, is_network_outage, sync_alerts
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused

@@ -8,9 +8,9 @@ from typing import Annotated, Final, NamedTuple
 import msgspec
 
 from consilium.appkit import JobContext
-from consilium.applications.devices.store import http_use, minutes
-from consilium.applications.devices.store.database import DeviceDatabase, Owner
-from consilium.applications.devices.store.pruning import KEPT_MS_MIN
+from consilium.applications.devices.database import http_use, minutes
+from consilium.applications.devices.database.pruning import KEPT_MS_MIN
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.applications.devices.workflows.zones import local_time_zone
 from consilium.contracts.api import DAY_MS

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from consilium.appkit import Context, Request, Response, RouteError
+from consilium.applications.devices.database import assignments, device_names
 from consilium.applications.devices.errors import BAD_MEMBER, OTHER_PATIENT
 from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.formats.readers import report_unstored
@@ -17,7 +18,6 @@ from consilium.applications.devices.model.entries import require_readable
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
 from consilium.applications.devices.model.serial_numbers import printed
 from consilium.applications.devices.routes.monitoring import started
-from consilium.applications.devices.store import assignments, device_names
 from consilium.applications.devices.workflows.zones import Received, read_in_device_zones
 from consilium.formats import strict
 from consilium.ledger.api import Refused

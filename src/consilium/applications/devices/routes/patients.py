@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Final
 import msgspec
 
 from consilium.appkit import Context, Request, Response, RouteError
+from consilium.applications.devices.database import alerts, assignments, device_names, patients
+from consilium.applications.devices.database.days import ReadingFlag, StoredReading, readings
 from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.formats.labels import serial_in
 from consilium.applications.devices.model import series
@@ -21,8 +23,6 @@ from consilium.applications.devices.model.readings import WORD_CHARS_MAX
 from consilium.applications.devices.model.serial_numbers import printed
 from consilium.applications.devices.model.units import shown
 from consilium.applications.devices.routes.monitoring import opened, started
-from consilium.applications.devices.store import alerts, assignments, device_names, patients
-from consilium.applications.devices.store.days import ReadingFlag, StoredReading, readings
 from consilium.applications.devices.workflows import assignment
 from consilium.client import lacks_reason
 from consilium.contracts.api import DAY_MS, GENERAL

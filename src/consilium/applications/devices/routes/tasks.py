@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from consilium.appkit import StaffTask, TaskFeed
-from consilium.applications.devices.store import alerts
-from consilium.applications.devices.store.database import DeviceDatabase
+from consilium.applications.devices.database import alerts
+from consilium.applications.devices.database.store import DeviceDatabase
 
 if TYPE_CHECKING:
     from consilium.database import Database

@@ -9,11 +9,11 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+from consilium.applications.devices.database import assignments, device_names
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import GLUCOSE, MeasurementType
 from consilium.applications.devices.model.readings import ClockNote, Reading, Value
-from consilium.applications.devices.store import assignments, device_names
-from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.config.simulated_clock import reach
 from consilium.testkit.memory.network import MemoryNetwork, network

@@ -19,15 +19,15 @@ from secrets import token_bytes
 from typing import Any, ClassVar, Final
 
 from consilium.applications.devices import client, contract
+from consilium.applications.devices.database import alerts, assignments, device_names
+from consilium.applications.devices.database.alerts import Plan
+from consilium.applications.devices.database.days import StoredReading, gaps, readings
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.errors import UNKNOWN_DEVICE
 from consilium.applications.devices.formats.hub_messages import read_line
 from consilium.applications.devices.model.acceptance import Binding, Verdict
 from consilium.applications.devices.model.alert_rules import Rule, ThresholdRule, read_rules
 from consilium.applications.devices.model.timestamps import moment, written
-from consilium.applications.devices.store import alerts, assignments, device_names
-from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import StoredReading, gaps, readings
 from consilium.applications.devices.tests import replay_files
 from consilium.applications.devices.workflows.hub import Gateway, sync_alerts
 from consilium.client.operations.records import records

@@ -20,12 +20,12 @@ from typing import Any, Final, NamedTuple
 
 from consilium.applications.devices import client
 from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database import assignments, device_names
+from consilium.applications.devices.database.days import gaps, readings
+from consilium.applications.devices.database.store import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.model.acceptance import Binding, Outcome
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading, Value
-from consilium.applications.devices.store import assignments, device_names
-from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
-from consilium.applications.devices.store.days import gaps, readings
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.client.session import Session
 from consilium.ledger import codec

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 import sqlalchemy as sa
 
+from consilium.applications.devices.database import assignments, device_names, minutes, schema
+from consilium.applications.devices.database.days import Days, ReadingFlag, StoredReading, gaps, readings
+from consilium.applications.devices.database.pruning import prune
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.acceptance import Binding, device_run_number
-from consilium.applications.devices.store import assignments, device_names, minutes, schema
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import Days, ReadingFlag, StoredReading, gaps, readings
-from consilium.applications.devices.store.pruning import prune
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.ledger.errors import Refused
 from consilium.testkit.contracts import some
@@ -313,7 +313,7 @@ async def test_a_failed_batch_stores_nothing_and_can_be_retried(book: DeviceData
 
     await bind(book, PETRA)
     with monkeypatch.context() as patch:
-        patch.setattr("consilium.applications.devices.store.ingestion.mark_days", full)
+        patch.setattr("consilium.applications.devices.database.ingestion.mark_days", full)
         with pytest.raises(Refused, match=r"database\.full"):
             await book.take([reading(1, NOON_MS)], NOON_MS)
     (outcome,) = await book.take([reading(1, NOON_MS)], NOON_MS)

@@ -14,9 +14,9 @@ from consilium.appkit.cli import signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.devices.cli.commands import app
 from consilium.applications.devices.cli.context import device_name
+from consilium.applications.devices.database import schema
+from consilium.applications.devices.database.store import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.model.measurements import OXYGEN
-from consilium.applications.devices.store import schema
-from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.database import open_at

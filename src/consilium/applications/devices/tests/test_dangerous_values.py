@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
+from consilium.applications.devices.database import alerts
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.alert_rules import read_rules
-from consilium.applications.devices.store import alerts
 from consilium.applications.devices.tests.exports import dexcom
 from consilium.applications.devices.tests.home import home
 from consilium.applications.devices.tests.test_file_import import imported, watch

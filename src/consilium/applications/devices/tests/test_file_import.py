@@ -8,13 +8,13 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from consilium.applications.devices.cli.commands import app
+from consilium.applications.devices.database import alerts, assignments, device_zones
+from consilium.applications.devices.database.days import readings
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
-from consilium.applications.devices.store import alerts, assignments, device_zones
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.exports import apple, archive, dexcom, libreview, record
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
 from consilium.applications.devices.tests.test_commands import PETRA, here as here

@@ -11,12 +11,12 @@ from unittest.mock import AsyncMock
 import pytest
 
 from consilium.applications.devices import client, contract
+from consilium.applications.devices.database import alerts, assignments, schema
+from consilium.applications.devices.database.alerts import Plan
+from consilium.applications.devices.database.days import Day
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.measurements import OXYGEN, TEMPERATURE
-from consilium.applications.devices.store import alerts, assignments, schema
-from consilium.applications.devices.store.alerts import Plan
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import Day
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, Home, bind, home, reading
 from consilium.applications.devices.workflows import recording
 from consilium.applications.devices.workflows.hub import Gateway, external_alerts, sync_alerts

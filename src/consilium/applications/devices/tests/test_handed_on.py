@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from consilium.applications.devices.database import assignments
+from consilium.applications.devices.database.days import readings
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.acceptance import Binding
 from consilium.applications.devices.model.readings import Reading
-from consilium.applications.devices.store import assignments
-from consilium.applications.devices.store.database import DeviceDatabase
-from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.testkit.contracts import some
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from consilium.applications.devices import contract
+from consilium.applications.devices.database import minutes
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Came
-from consilium.applications.devices.store import minutes
-from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, bind, reading
 from consilium.ledger import codec
 from consilium.testkit.contracts import APP, SOUTH, START_MS, ContractHarness, some

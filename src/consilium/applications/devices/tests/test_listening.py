@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.devices.store.days import ReadingFlag, readings
+from consilium.applications.devices.database.days import ReadingFlag, readings
 from consilium.applications.devices.tests.home import Home, home
 from consilium.applications.devices.workflows.file_import import take_path
 from consilium.applications.devices.workflows.listener import (

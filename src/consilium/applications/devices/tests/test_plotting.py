@@ -10,8 +10,8 @@ import pytest
 from typer.testing import CliRunner
 
 from consilium.applications.devices.cli.patients import app
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.model.measurements import SYSTOLIC
-from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.applications.devices.tests.home import HOUR_MS, MINUTE_MS, bind, clock, reading
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode

@@ -11,9 +11,9 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from consilium.applications.devices.database.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.model.measurements import DIASTOLIC, SYSTOLIC
 from consilium.applications.devices.model.readings import Value
-from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.tests.home import DAY_MS, MINUTE_MS, reading
 from consilium.applications.devices.workflows import daily_record
 from consilium.applications.devices.workflows.daily_record import Content

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from consilium.applications.devices.database import assignments
 from consilium.applications.devices.model.entries import Bound, Came
-from consilium.applications.devices.store import assignments
 from consilium.applications.devices.tests.home import MINUTE_MS, Home, home
 from consilium.applications.devices.workflows import proofs
 from consilium.applications.devices.workflows.proofs import Proof

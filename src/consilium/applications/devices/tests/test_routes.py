@@ -10,8 +10,8 @@ import pytest
 import pytest_asyncio
 
 from consilium.applications.devices import client, contract
-from consilium.applications.devices.store import alerts, assignments, device_names
-from consilium.applications.devices.store.database import DeviceDatabase
+from consilium.applications.devices.database import alerts, assignments, device_names
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.cli.gateway.database import database_of
 from consilium.client import new_id
 from consilium.contracts.api import GENERAL, classes

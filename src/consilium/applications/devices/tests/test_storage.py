@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from consilium.applications.devices.database import alerts, assignments, device_names, minutes, schema
+from consilium.applications.devices.database.days import readings
+from consilium.applications.devices.database.store import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.acceptance import UNCOUNTED, Binding
-from consilium.applications.devices.store import alerts, assignments, device_names, minutes, schema
-from consilium.applications.devices.store.database import DATABASE_FILE, DeviceDatabase
-from consilium.applications.devices.store.days import readings
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
 from consilium.applications.devices.workflows import recording
 from consilium.ledger.api import codec

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import tzinfo
 from typing import TYPE_CHECKING, NamedTuple
 
+from consilium.applications.devices.database import assignments, device_names, device_zones
+from consilium.applications.devices.database.store import DeviceDatabase
 from consilium.applications.devices.errors import NOT_A_PATIENT
 from consilium.applications.devices.model.acceptance import Binding
-from consilium.applications.devices.store import assignments, device_names, device_zones
-from consilium.applications.devices.store.database import DeviceDatabase
 from consilium.client import Session, general_compartment, require_not_erased
 from consilium.contracts.api import classes, identity
 from consilium.ledger.api import Refused

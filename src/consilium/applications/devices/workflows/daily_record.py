@@ -16,6 +16,8 @@ from xml.sax.saxutils import escape
 
 import msgspec
 
+from consilium.applications.devices.database.alerts import StoredAlert
+from consilium.applications.devices.database.days import Gap, ReadingFlag, StoredReading
 from consilium.applications.devices.formats.fhir_export import write_observation
 from consilium.applications.devices.model import measurements, series
 from consilium.applications.devices.model.acceptance import device_run_number
@@ -23,8 +25,6 @@ from consilium.applications.devices.model.measurements import kind_of
 from consilium.applications.devices.model.readings import VOID, Names, Reading
 from consilium.applications.devices.model.timestamps import written
 from consilium.applications.devices.model.units import shown
-from consilium.applications.devices.store.alerts import StoredAlert
-from consilium.applications.devices.store.days import Gap, ReadingFlag, StoredReading
 from consilium.client import HeaderFields
 from consilium.formats import encode_document as encoded
 

@@ -20,14 +20,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.devices import client, contract
 from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database import alerts, minutes
+from consilium.applications.devices.database.device_zones import zones_of
+from consilium.applications.devices.database.erased_accounts import (
+    identities_of,
+    mark_erased,
+    unmarked_patients,
+)
+from consilium.applications.devices.database.pruning import KEPT_MS, prune
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.errors import CLOCK_BEHIND
 from consilium.applications.devices.model.acceptance import Outcome
 from consilium.applications.devices.model.readings import ClockNote, Names, Reading
-from consilium.applications.devices.store import alerts, minutes
-from consilium.applications.devices.store.database import DeviceDatabase, Owner
-from consilium.applications.devices.store.device_zones import zones_of
-from consilium.applications.devices.store.erased_accounts import identities_of, mark_erased, unmarked_patients
-from consilium.applications.devices.store.pruning import KEPT_MS, prune
 from consilium.applications.devices.workflows.recording import DailyRecordResult, all_of, record_due
 from consilium.client import Bookmark, Disclosure, RefusedByLedger, Session, erased_patients, log_disclosure
 from consilium.contracts.api import identity

@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from consilium.applications.devices import contract
+from consilium.applications.devices.database import minutes
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.errors import NOT_A_PROOF, NOT_KEPT, NOT_PROVED
 from consilium.applications.devices.model import entries
 from consilium.applications.devices.model.entries import Entry, Shown
-from consilium.applications.devices.store import minutes
-from consilium.applications.devices.store.database import DeviceDatabase, Owner
 from consilium.client import Session
 from consilium.formats import as_utf8
 from consilium.ledger.api import Genesis, Refused, codec, decode_receipt, merkle, verify_receipt

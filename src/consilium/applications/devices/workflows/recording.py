@@ -12,10 +12,18 @@ from datetime import date
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from consilium.applications.devices.store import alerts, assignments, device_names
-from consilium.applications.devices.store.database import DeviceDatabase, Owner
-from consilium.applications.devices.store.days import Day, DayDetails, Days, gaps, is_day, readings, schedule
-from consilium.applications.devices.store.sql import sa, tables
+from consilium.applications.devices.database import alerts, assignments, device_names
+from consilium.applications.devices.database.days import (
+    Day,
+    DayDetails,
+    Days,
+    gaps,
+    is_day,
+    readings,
+    schedule,
+)
+from consilium.applications.devices.database.sql import sa, tables
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
 from consilium.applications.devices.workflows import daily_record
 from consilium.client import (
     Outbox,

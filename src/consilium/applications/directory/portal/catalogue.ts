@@ -1,4 +1,4 @@
-// Loads the whole directory (catalogue.py). The requests are the same for every visitor, so they reveal nothing about a search.
+// Loads the whole directory (client/catalogue.py). The requests are the same for every visitor, so they reveal nothing about a search.
 
 import { fetchDocument, publishers } from "consilium-web/client/documents.ts";
 import { isLicensed } from "consilium-web/client/licences.ts";

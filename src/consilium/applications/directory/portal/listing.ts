@@ -1,4 +1,4 @@
-// Reads the services of one listing (listing.py). The publisher is not trusted, so the result holds only plain strings and numbers.
+// Reads the services of one listing (formats/listing.py). The publisher is not trusted, so the result holds only plain strings and numbers.
 
 import type { Region } from "consilium-web/portal/parts/hooks.ts";
 

@@ -9,7 +9,11 @@ from typing import Any
 
 import pytest
 
-from consilium.applications.directory import catalogue, client, contract, fhir, listing, sample, unused
+from consilium.applications.directory import client, contract
+from consilium.applications.directory.client import catalogue
+from consilium.applications.directory.demo import sample
+from consilium.applications.directory.formats import listing, unused
+from consilium.applications.directory.routes import fhir
 from consilium.applications.visit.tests.clinic import Clinic, clinic
 from consilium.client.operations.network import credentials, documents
 from consilium.contracts.kernel.calendar import DAY_MS

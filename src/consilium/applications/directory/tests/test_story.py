@@ -16,11 +16,13 @@ from rich.console import Console
 
 from consilium.appkit import LazyStore, Stage, StoreLocation, Teller, demo_actors, fhir_problems
 from consilium.applications.accounts import hooks as accounts
-from consilium.applications.datasets import client as datasets, demo as sale
+from consilium.applications.datasets import client as datasets
+from consilium.applications.datasets.demo import story as sale
 from consilium.applications.datasets.formats.documents import offer_of
 from consilium.applications.datasets.model.delivery import Row
-from consilium.applications.datasets.payouts.model import SCHEMA_MODULE, STORE_NAME
-from consilium.applications.directory import client, contract, demo, sample
+from consilium.applications.datasets.model.payouts import SCHEMA_MODULE, STORE_NAME
+from consilium.applications.directory import client, contract
+from consilium.applications.directory.demo import sample, story as demo
 from consilium.applications.visit import client as visit, hooks as slots
 from consilium.applications.visit.model import booking_token
 from consilium.client import Session, Wallet, credentials, published_documents as documents

@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from consilium.applications.federation import client, contract, links
+from consilium.applications.federation import client, contract
+from consilium.applications.federation.contract import links
 from consilium.client import carried
 from consilium.contracts.network import rules
 from consilium.contracts.people import credentials, foreign, identity

@@ -3,7 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.federation import client, contract, links, proofs
+from consilium.applications.federation import client, contract
+from consilium.applications.federation.client import proofs
+from consilium.applications.federation.contract import links
 from consilium.applications.federation.tests.remote import (
     CHAIN_ID,
     HOSPITAL,

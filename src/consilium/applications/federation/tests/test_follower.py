@@ -10,8 +10,11 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from consilium.appkit import NodeContext
-from consilium.applications.federation import contract, description, follower, links
+from consilium.applications.federation import contract
+from consilium.applications.federation.contract import links
+from consilium.applications.federation.formats import description
 from consilium.applications.federation.tests.remote import CHAIN_ID, NETWORK, Remote, set_of
+from consilium.applications.federation.workflows import follower
 from consilium.cli.doctor import continuity
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused

@@ -7,7 +7,7 @@ from pathlib import Path
 import pysam
 import pytest
 
-from consilium.applications.genomes import sample
+from consilium.applications.genomes.demo import sample
 
 DATA = (
     Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).resolve().parents[6] / "shared/data"))

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from consilium.applications.genomes import client, sample
+from consilium.applications.genomes import client
+from consilium.applications.genomes.demo import sample
 from consilium.applications.genomes.formats.panels import parse_panel
 from consilium.applications.genomes.tests.files import DATA, REPEAT_PANEL, known_answers, line, needs_data
 

@@ -7,10 +7,11 @@ import pytest
 from fhir.resources.R4B.observation import Observation
 
 from consilium.appkit import advise
-from consilium.applications.genomes import client, sample
-from consilium.applications.genomes.demo_data import import_sample
+from consilium.applications.genomes import client
+from consilium.applications.genomes.client import gene_permissions
+from consilium.applications.genomes.demo import sample
+from consilium.applications.genomes.demo.data import import_sample
 from consilium.applications.genomes.formats.panels import parse_panel
-from consilium.applications.genomes.operations import permissions
 from consilium.applications.genomes.tests.files import data_lines
 from consilium.client import consent, read_sensitive, records, records_of
 from consilium.contracts.kernel.classes import GENETICS
@@ -63,7 +64,7 @@ async def test_a_reader_gets_one_gene_with_its_results_until_it_is_revoked(clust
     granted = await client.permit(cluster.patient, doctor.identity, ["cyp2c19"], consent.FOREVER)
     await cluster.wait_level()
     assert [one.genes for one in await client.permissions(cluster.patient)] == [["CYP2C19"]]
-    with mock.patch.object(permissions, "conditions_of", side_effect=Refused("sealing.wrong_key")):
+    with mock.patch.object(gene_permissions, "conditions_of", side_effect=Refused("sealing.wrong_key")):
         assert [one.genes for one in await client.permissions(cluster.patient)] == [None]
     assert len((await read_sensitive(doctor, "TREAT", patient)).opened) == 3
     (genome,) = await client.read_genomes(doctor, "TREAT", patient)

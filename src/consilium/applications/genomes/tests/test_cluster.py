@@ -15,8 +15,8 @@ import pytest
 from crypt4gh.keys import c4gh
 
 from consilium import sdk
-from consilium.applications.genomes import sample
-from consilium.applications.genomes.operations import importing
+from consilium.applications.genomes.client import importing
+from consilium.applications.genomes.demo import sample
 from consilium.applications.genomes.tests.files import data_lines, line, write_panel
 from consilium.client import wallet as wallets
 from consilium.client.operations.network.history import events_of

@@ -8,8 +8,9 @@ import tracemalloc
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.genomes import client, sample
+from consilium.applications.genomes import client
 from consilium.applications.genomes.cli import app
+from consilium.applications.genomes.demo import sample
 from consilium.applications.genomes.formats import vcf
 from consilium.applications.genomes.formats.panels import parse_panel
 from consilium.applications.genomes.formats.splitting import region_names, split

@@ -3,8 +3,9 @@
 import pytest
 from playwright.async_api import expect
 
-from consilium.applications.genomes import client, sample
-from consilium.applications.genomes.demo_data import import_sample
+from consilium.applications.genomes import client
+from consilium.applications.genomes.demo import sample
+from consilium.applications.genomes.demo.data import import_sample
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

@@ -4,10 +4,11 @@ import gzip
 
 import pytest
 
-from consilium.applications.genomes import client, sample
+from consilium.applications.genomes import client
+from consilium.applications.genomes.client.reading import Region
+from consilium.applications.genomes.demo import sample
 from consilium.applications.genomes.formats.panels import parse_panel
 from consilium.applications.genomes.formats.splitting import split
-from consilium.applications.genomes.operations.reading import Region
 from consilium.applications.genomes.tests.files import (
     DATA,
     REPEAT_PANEL,

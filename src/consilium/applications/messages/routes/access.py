@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from consilium.appkit import Context, JobContext, LazyStore
+from consilium.applications.messages.database import teams, threads
 from consilium.applications.messages.errors import UNKNOWN_THREAD
 from consilium.applications.messages.model import Team, Thread, Writer
-from consilium.applications.messages.store import teams, threads
 from consilium.client import CertifiedState
 from consilium.contracts.api import teams as ledger_teams
 
-SCHEMA_MODULE: Final = "consilium.applications.messages.store.schema"
+SCHEMA_MODULE: Final = "consilium.applications.messages.database.schema"
 
 
 def store_of(context: JobContext) -> LazyStore:

@@ -10,12 +10,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from consilium.appkit import Context, Request, Response, RouteError
-from consilium.applications.messages import filing
+from consilium.applications.messages.database import files, teams, threads
 from consilium.applications.messages.errors import CHANGED, NOT_REGISTERED, UNKNOWN_TEAM, UNKNOWN_THREAD
+from consilium.applications.messages.formats import filing
 from consilium.applications.messages.model import Draft, Message, Team, Thread, reference_to
 from consilium.applications.messages.routes import views
 from consilium.applications.messages.routes.access import open_thread, own_teams, store_of, writer_of
-from consilium.applications.messages.store import files, teams, threads
 from consilium.database import DatabaseTransaction
 
 THREADS_LISTED_MAX: Final = 500

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final
 
 from consilium.appkit import JobContext
+from consilium.applications.messages.database import files, notifications, threads
 from consilium.applications.messages.errors import UNKNOWN_THREAD
 from consilium.applications.messages.model import Thread
 from consilium.applications.messages.routes.access import store_of
-from consilium.applications.messages.store import files, notifications, threads
 from consilium.client import CertifiedState, notify
 from consilium.contracts.api import representation
 from consilium.ledger.api import Refused, StateReader

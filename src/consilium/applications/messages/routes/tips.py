@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from consilium.appkit import Context, Request
+from consilium.applications.messages.database import tips
 from consilium.applications.messages.model import Id, Strict, Text, Tip, Title
 from consilium.applications.messages.routes.access import store_of
-from consilium.applications.messages.store import tips
 
 
 class NewTip(Strict, frozen=True):

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from consilium.applications.messages.filing import Category
+from consilium.applications.messages.formats.filing import Category
 from consilium.applications.messages.model import (
     FILES_MAX,
     Count,

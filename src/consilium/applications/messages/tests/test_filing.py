@@ -5,7 +5,7 @@ from typing import get_args
 
 import pytest
 
-from consilium.applications.messages import filing
+from consilium.applications.messages.formats import filing
 from consilium.applications.messages.model import Attachment, Message, Thread, Writer
 from consilium.contracts.kernel.classes import NAMES
 from consilium.ingest.classification.classifier import classify

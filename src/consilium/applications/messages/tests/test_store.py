@@ -9,7 +9,9 @@ import pytest
 import sqlalchemy as sa
 
 from consilium.appkit import PatientRequest
-from consilium.applications.messages import calls, privacy
+from consilium.applications.messages import privacy
+from consilium.applications.messages.database import files, notifications, teams, threads, tips
+from consilium.applications.messages.database.schema import SCHEMA
 from consilium.applications.messages.model import (
     FILES_BYTES_MAX,
     PIECE_BYTES,
@@ -18,8 +20,7 @@ from consilium.applications.messages.model import (
     Tip,
     Writer,
 )
-from consilium.applications.messages.store import files, notifications, teams, threads, tips
-from consilium.applications.messages.store.schema import SCHEMA
+from consilium.applications.messages.workflows import calls
 from consilium.client import new_id
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.errors import Refused

@@ -25,11 +25,11 @@ from consilium.appkit import (
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli import printout
+from consilium.applications.prescription.client import order_marks
 from consilium.applications.prescription.formats import display, fhir, orders, typed_orders
 from consilium.applications.prescription.model import permits
 from consilium.applications.prescription.model.permits import PERMIT_BYTES_MAX, Permit
 from consilium.applications.prescription.model.slip import require_whole
-from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.workflows import (
     alerts,
     dispensing,

@@ -38,8 +38,8 @@ from consilium.applications.prescription.model.document import (
     Prescription,
 )
 from consilium.applications.prescription.model.products import SUBSTITUTION_CODES, Substitution
-from consilium.applications.prescription.rules import form
-from consilium.applications.prescription.rules.form import Rules
+from consilium.applications.prescription.model.rules import form
+from consilium.applications.prescription.model.rules.form import Rules
 from consilium.formats import Document, Found, Member, read_resource, strict, values
 from consilium.ledger.api import Refused
 

@@ -17,9 +17,9 @@ from consilium.applications.prescription.formats.fhir_values import document_of
 from consilium.applications.prescription.model import schedules
 from consilium.applications.prescription.model.document import Limits, Prescription
 from consilium.applications.prescription.model.limits import limits_of
-from consilium.applications.prescription.rules import form
-from consilium.applications.prescription.rules.adopted import rules_in_force
-from consilium.applications.prescription.rules.form import PLAIN
+from consilium.applications.prescription.model.rules import form
+from consilium.applications.prescription.model.rules.adopted import rules_in_force
+from consilium.applications.prescription.model.rules.form import PLAIN
 from consilium.client import Session, read_given
 from consilium.contracts.api import DAY_MS
 from consilium.formats import DOCUMENT_BYTES_MAX, recognition, strict, terminology

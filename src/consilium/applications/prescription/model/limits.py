@@ -21,8 +21,8 @@ from consilium.applications.prescription.errors import (
     TOO_MANY_REFILLS,
 )
 from consilium.applications.prescription.model.document import NAMES_MAX, WORD_CHARS_MAX, Limits, Prescription
-from consilium.applications.prescription.rules.adopted import rules_of as rules_of
-from consilium.applications.prescription.rules.form import Kind, Period, Rules
+from consilium.applications.prescription.model.rules.adopted import rules_of as rules_of
+from consilium.applications.prescription.model.rules.form import Kind, Period, Rules
 
 LIFETIME_DAYS: Final = 730
 """The longest validity that the ledger supports."""

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from consilium.applications.prescription.model.document import Prescription
-from consilium.applications.prescription.rules.form import PLAIN, Rules
+from consilium.applications.prescription.model.rules.form import PLAIN, Rules
 from consilium.formats import terminology
 
 NOT_CONTROLLED: Final = "none"

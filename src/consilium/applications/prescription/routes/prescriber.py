@@ -16,14 +16,13 @@ from msgspec.structs import replace
 
 from consilium.appkit import Context, JobContext, LazyStore, Request, Response, RouteError, terminology_of
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, order_marks
 from consilium.applications.prescription.database import drafts
 from consilium.applications.prescription.errors import NOT_SIGNED, TOO_MANY_DRAFTS, UNKNOWN_DRAFT
 from consilium.applications.prescription.formats import display, orders
 from consilium.applications.prescription.model import document, slip as slips
 from consilium.applications.prescription.model.document import Limits, Prescription, Text
 from consilium.applications.prescription.model.draft import Draft
-from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.routes import messages
 from consilium.applications.prescription.routes.shared import exclusive, file_in_chart, find_account
 from consilium.applications.prescription.workflows import chart_entries, prescribing

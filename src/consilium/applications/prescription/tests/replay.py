@@ -20,8 +20,8 @@ from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.fhir_values import OTHERS, document_of
 from consilium.applications.prescription.model import limits, slip as slips
 from consilium.applications.prescription.model.document import Dispense, Prescription
+from consilium.applications.prescription.model.rules.form import PLAIN, Rules
 from consilium.applications.prescription.model.slip import Slip, View
-from consilium.applications.prescription.rules.form import PLAIN, Rules
 from consilium.applications.prescription.tests.replay_parties import DOCTOR, PHARMACY, Parties
 from consilium.client.operations.network.history import in_parts
 from consilium.client.session import Session

@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from consilium.appkit import DemoSite, utc_now
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
-from consilium.applications.prescription.demo_alerts import ALLERGIC_PATIENT
+from consilium.applications.prescription.demo.alerts import ALLERGIC_PATIENT
 from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
 from consilium.cli.main import app
 from consilium.client import wallet as wallets

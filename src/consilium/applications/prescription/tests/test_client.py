@@ -16,10 +16,10 @@ import pytest
 
 from consilium import sdk
 from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import queries
 from consilium.applications.prescription.formats import fhir, orders
 from consilium.applications.prescription.model import document, ledger_limits, permits, slip
 from consilium.applications.prescription.model.document import Dispense, Limits, Prescription
-from consilium.applications.prescription.operations import queries
 from consilium.applications.prescription.tests.test_fhir import NOT_ORDERS, bundle, raw, request
 from consilium.applications.prescription.workflows.dispensing_point import with_current_state
 from consilium.client import private_data

@@ -9,11 +9,11 @@ import pytest
 from consilium.appkit import Report
 from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
+from consilium.applications.prescription.client import dispense_checks
 from consilium.applications.prescription.formats import fhir, orders
 from consilium.applications.prescription.model import checks, slip as slips
 from consilium.applications.prescription.model.document import Note, Text
 from consilium.applications.prescription.model.limits import limits_of, rules_of
-from consilium.applications.prescription.operations import dispense_checks
 from consilium.applications.prescription.tests import test_commands as commands, test_slip_store
 from consilium.applications.prescription.tests.test_client import town
 from consilium.applications.prescription.tests.test_fhir import RX, dispense, raw, request

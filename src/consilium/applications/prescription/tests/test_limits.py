@@ -14,8 +14,8 @@ import pytest
 from consilium.applications.prescription.model.checks import require_sound
 from consilium.applications.prescription.model.document import Limits, Prescription
 from consilium.applications.prescription.model.limits import limits_of, rules_of
-from consilium.applications.prescription.rules import form
-from consilium.applications.prescription.rules.adopted import rules_in_force
+from consilium.applications.prescription.model.rules import form
+from consilium.applications.prescription.model.rules.adopted import rules_in_force
 from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network

@@ -11,9 +11,9 @@ import pytest
 
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli.commands import app
+from consilium.applications.prescription.client import order_marks
 from consilium.applications.prescription.formats import fhir, orders, typed_orders
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.tests import test_commands as commands
 from consilium.applications.prescription.tests.test_client import given, said, town
 from consilium.applications.prescription.tests.test_fhir import RX, bundle, raw, request

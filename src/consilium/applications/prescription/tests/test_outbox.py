@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from consilium.appkit.cli.output import Report
 from consilium.appkit.staff_actions import Desk
 from consilium.applications.prescription import client
+from consilium.applications.prescription.client import submission
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import Text, sign_text
-from consilium.applications.prescription.operations import submission
 from consilium.applications.prescription.tests.test_client import WRITTEN, given, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint

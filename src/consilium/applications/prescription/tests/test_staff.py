@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from consilium.appkit.staff_actions import Desk
-from consilium.applications.prescription import client, staff
+from consilium.applications.prescription import client
 from consilium.applications.prescription.model import permits, slip
 from consilium.applications.prescription.model.document import Text, sign_text
+from consilium.applications.prescription.routes import staff
 from consilium.applications.prescription.tests.test_client import Town, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.ledger import codec

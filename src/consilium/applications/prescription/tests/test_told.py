@@ -13,7 +13,7 @@ from consilium.applications.prescription import contract
 from consilium.applications.prescription.model import amounts, ledger_limits, slip
 from consilium.applications.prescription.model.document import Limits, Prescription
 from consilium.applications.prescription.model.limits import limits_of
-from consilium.applications.prescription.rules import form
+from consilium.applications.prescription.model.rules import form
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.testkit.contracts import START_MS, some
 

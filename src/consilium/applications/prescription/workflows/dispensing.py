@@ -14,12 +14,11 @@ import msgspec
 
 from consilium.appkit import Node, Packs, Sale, moment, plugins, wall_ms
 from consilium.applications.prescription import client
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, dispense_checks
+from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import OTHER_ORDER
 from consilium.applications.prescription.formats import fhir, typed_orders
 from consilium.applications.prescription.model.document import NAMES_MAX, Dispense, Prescription
-from consilium.applications.prescription.operations import dispense_checks
-from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import Session, as_one, read_given, reading_private_data
 from consilium.formats import DOCUMENT_BYTES_MAX, recognition, strict, terminology

@@ -30,13 +30,13 @@ from consilium.appkit import (
 )
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.client import SlipStatus, Unfinished
+from consilium.applications.prescription.client.queries import known, read_note
+from consilium.applications.prescription.client.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.errors import GIVEN_MEANWHILE
 from consilium.applications.prescription.formats.slip_files import FOLDER
 from consilium.applications.prescription.model.document import account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.operations.queries import known, read_note
-from consilium.applications.prescription.operations.submission import Interrupted, Keep, redeliver
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.client import Outbox, RefusedByLedger, Session, Wallet, is_erased

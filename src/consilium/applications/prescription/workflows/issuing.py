@@ -8,14 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, order_marks
+from consilium.applications.prescription.client.order_marks import Review
+from consilium.applications.prescription.client.submission import Keep
 from consilium.applications.prescription.errors import BAD_DOCUMENT, BAD_MEMBER, DUPLICATE_ORDER
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.formats.orders import Ordered
 from consilium.applications.prescription.model.slip import View
-from consilium.applications.prescription.operations import order_marks
-from consilium.applications.prescription.operations.order_marks import Review
-from consilium.applications.prescription.operations.submission import Keep
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.client import Session, Wallet
 from consilium.ledger.api import Refused

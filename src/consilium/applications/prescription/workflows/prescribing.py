@@ -13,7 +13,7 @@ import msgspec
 
 from consilium.appkit import Act, Desk
 from consilium.applications.prescription import client, contract
-from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.client import SlipStatus, order_marks
 from consilium.applications.prescription.errors import NOT_SIGNED
 from consilium.applications.prescription.formats import orders, typed_orders
 from consilium.applications.prescription.formats.typed_orders import Order
@@ -25,7 +25,6 @@ from consilium.applications.prescription.model.document import (
     Text,
     is_signed,
 )
-from consilium.applications.prescription.operations import order_marks
 from consilium.applications.prescription.workflows.dispensing_point import (
     DispensingPoint,
     portal_dispensing_point,

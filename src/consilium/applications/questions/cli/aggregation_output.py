@@ -10,10 +10,10 @@ from rich.console import Group
 from rich.text import Text
 
 from consilium.appkit import Answer, table, when
-from consilium.applications.questions import contract_v2
+from consilium.applications.questions.client.secure.reports import AggregationReport, Findings
+from consilium.applications.questions.contract import version_2
 from consilium.applications.questions.errors import NO_RESULT
-from consilium.applications.questions.secure.reports import AggregationReport, Findings
-from consilium.applications.questions.secure.values import Missing
+from consilium.applications.questions.model.secure.values import Missing
 
 
 def opened(identifier: bytes, until_ms: int, missing: Sequence[Missing]) -> Answer:
@@ -24,10 +24,10 @@ def opened(identifier: bytes, until_ms: int, missing: Sequence[Missing]) -> Answ
     )
 
 
-def listing(found: Sequence[tuple[bytes, contract_v2.Aggregation]], time_ms: int) -> Answer:
+def listing(found: Sequence[tuple[bytes, version_2.Aggregation]], time_ms: int) -> Answer:
     """Format one row per aggregation."""
     rows = [
-        (one.hex(), contract_v2.status_of(about, time_ms), about.until_ms, about.asker.hex())
+        (one.hex(), version_2.status_of(about, time_ms), about.until_ms, about.asker.hex())
         for one, about in found
     ]
     value = [dict(zip(("aggregation", "status", "until_ms", "asker"), row, strict=True)) for row in rows]
@@ -67,7 +67,7 @@ def report(found: AggregationReport) -> Answer:
     )
     shown: list[Any] = [Text(f"{request}, over {len(sites)} institutions.")]
     if found.findings is None:
-        step = "join" if found.status == "joining" else f"finish round {contract_v2.round_of(found.about)}"
+        step = "join" if found.status == "joining" else f"finish round {version_2.round_of(found.about)}"
         shown.append(table(f"Yet to {step}", ("institution",), [(one.hex(),) for one in found.awaited]))
     else:
         shown += [_findings(found.findings), *_missing(found.findings.missing)]

@@ -33,13 +33,13 @@ from consilium.appkit import (
 )
 from consilium.applications.questions import client, contract
 from consilium.applications.questions.cli import aggregation_output, output
+from consilium.applications.questions.client import charts, queries
+from consilium.applications.questions.client.secure import snapshots
+from consilium.applications.questions.database.store import FOLDER, AnswerStore
 from consilium.applications.questions.errors import BAD_DATA, SHELF
 from consilium.applications.questions.model import design, matching, privacy_budget, rows
 from consilium.applications.questions.model.design import Design
 from consilium.applications.questions.model.rows import Row
-from consilium.applications.questions.operations import charts, queries
-from consilium.applications.questions.secure import snapshots
-from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import SECRET_MODE, Session, read_given, write_new
 from consilium.ledger.api import DIGEST_BYTES
 

@@ -9,12 +9,12 @@ from rich.console import Group
 
 from consilium.appkit import Answer, table, when
 from consilium.applications.questions.client import Counting
+from consilium.applications.questions.client.queries import InquiryReport, Table
+from consilium.applications.questions.client.secure.reports import SecureTable
 from consilium.applications.questions.contract import NOISY, Inquiry
-from consilium.applications.questions.contract_v2 import SECURE
-from consilium.applications.questions.operations import results
-from consilium.applications.questions.operations.queries import InquiryReport, Table
-from consilium.applications.questions.operations.results import Bar, QuestionResult
-from consilium.applications.questions.secure.reports import SecureTable
+from consilium.applications.questions.contract.version_2 import SECURE
+from consilium.applications.questions.formats import results
+from consilium.applications.questions.formats.results import Bar, QuestionResult
 
 STANDING: Final[Mapping[str, str]] = {
     "waiting": "has yet to commit",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from consilium.applications.questions.formats import results
 from consilium.applications.questions.model import design
-from consilium.applications.questions.operations import results
 from consilium.formats import text_files
 
 

@@ -8,10 +8,11 @@ from typing import Final
 import msgspec
 
 from consilium.appkit import Context, JobContext, Request
-from consilium.applications.questions import client, contract_v2
+from consilium.applications.questions import client
+from consilium.applications.questions.client.secure import reports
+from consilium.applications.questions.contract import version_2
 from consilium.applications.questions.routes import bodies
 from consilium.applications.questions.routes.tables import UNREADABLE, path_id, store_of
-from consilium.applications.questions.secure import reports
 from consilium.client import Session, in_parts
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import Refused
@@ -61,7 +62,7 @@ async def advance(context: JobContext) -> None:
     for identifier in await store.aggregations(lambda tables: tables.unfinished()):
         try:
             about = await reports.stored(session, identifier)
-            status = contract_v2.status_of(about, await session.tip_ms())
+            status = version_2.status_of(about, await session.tip_ms())
             if status != "joining":
                 await client.contribute(session, identifier, store, WAIT_S)
         except Refused as refused:
@@ -77,7 +78,7 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
         if refused.code not in UNREADABLE:
             raise
         about = await reports.stored(session, identifier)
-        outline = _outline(session, identifier, about, contract_v2.status_of(about, await session.tip_ms()))
+        outline = _outline(session, identifier, about, version_2.status_of(about, await session.tip_ms()))
         return msgspec.structs.replace(outline, error=refused.words)
     return msgspec.structs.replace(
         _outline(session, identifier, report.about, report.status),
@@ -90,16 +91,16 @@ async def _describe(session: Session, identifier: bytes) -> bodies.Aggregation:
 
 
 def _outline(
-    session: Session, identifier: bytes, about: contract_v2.Aggregation, status: contract_v2.Status
+    session: Session, identifier: bytes, about: version_2.Aggregation, status: version_2.Status
 ) -> bodies.Aggregation:
-    awaited = [] if status in ("completed", "stopped") else contract_v2.awaited(about)
+    awaited = [] if status in ("completed", "stopped") else version_2.awaited(about)
     return bodies.Aggregation(
         id=identifier.hex(),
         asker=about.asker.hex(),
         is_own=about.asker == session.identity,
         until_ms=about.until_ms,
         status=status,
-        round=contract_v2.round_of(about),
+        round=version_2.round_of(about),
         participants=[
             bodies.Participant(
                 one.owner.hex(), one.owner == session.identity, bool(one.key), one.owner in awaited

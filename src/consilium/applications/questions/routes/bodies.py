@@ -6,12 +6,14 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from consilium.applications.questions import contract, contract_v2
+from consilium.applications.questions import contract
+from consilium.applications.questions.client import queries
+from consilium.applications.questions.client.secure import reports
+from consilium.applications.questions.contract import version_2
+from consilium.applications.questions.formats import results
 from consilium.applications.questions.model.design import Design
-from consilium.applications.questions.operations import queries, results
-from consilium.applications.questions.secure import reports
-from consilium.applications.questions.secure.formula import ModelDefinition
-from consilium.applications.questions.secure.values import listed_terms
+from consilium.applications.questions.model.secure.formula import ModelDefinition
+from consilium.applications.questions.model.secure.values import listed_terms
 
 Id = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
 Digest = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
@@ -172,13 +174,13 @@ class Aggregation(msgspec.Struct, frozen=True):
     asker: str
     is_own: bool
     until_ms: int
-    status: contract_v2.Status
+    status: version_2.Status
     round: int
     participants: list[Participant]
     study: Study | None = None
     model: ModelDefinition | None = None
     findings: reports.Findings | None = None
-    reason: contract_v2.Reason | None = None
+    reason: version_2.Reason | None = None
     responsible: str | None = None
     variables: list[str] = []
     error: str = ""
@@ -200,7 +202,7 @@ def table_of(table: queries.Table | reports.SecureTable, institution: bytes) -> 
         id=table.id.hex(),
         owner=about.owner.hex(),
         study=study_of(about.document, table.design),
-        mode=plain.way if plain else contract_v2.SECURE,
+        mode=plain.way if plain else version_2.SECURE,
         budget=plain.budget if plain else 0,
         budget_left=plain.left if plain else 0,
         until_ms=about.until_ms,

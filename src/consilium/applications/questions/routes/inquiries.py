@@ -9,8 +9,9 @@ import msgspec
 
 from consilium.appkit import Context, Request, terminology_of
 from consilium.applications.questions import client, contract
+from consilium.applications.questions.client import queries
 from consilium.applications.questions.errors import SHELF
-from consilium.applications.questions.operations import queries, results
+from consilium.applications.questions.formats import results
 from consilium.applications.questions.routes import bodies
 from consilium.applications.questions.routes.tables import UNREADABLE, path_id, require_engine, store_of
 from consilium.client import Session, in_parts

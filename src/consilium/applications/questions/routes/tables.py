@@ -9,14 +9,16 @@ from functools import partial
 from typing import Final
 
 from consilium.appkit import Context, JobContext, Request, terminology_of
-from consilium.applications.questions import client, contract, contract_v2
+from consilium.applications.questions import client, contract
+from consilium.applications.questions.client import queries
+from consilium.applications.questions.client.secure import reports, snapshots
+from consilium.applications.questions.contract import version_2
+from consilium.applications.questions.database.store import FOLDER, AnswerStore
 from consilium.applications.questions.errors import NOT_INSTALLED
+from consilium.applications.questions.formats import engine
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.rows import Row
-from consilium.applications.questions.operations import engine, queries
 from consilium.applications.questions.routes import bodies
-from consilium.applications.questions.secure import reports, snapshots
-from consilium.applications.questions.store import FOLDER, AnswerStore
 from consilium.client import Session, in_parts, published_documents as documents
 from consilium.contracts.api import DAY_MS, ID_BYTES, documents as published
 from consilium.formats import strict
@@ -117,7 +119,7 @@ async def open_table(context: Context, request: Request) -> bodies.Table:
     if wanted.secure:
         if wanted.budget:
             raise contract.BUDGET_SPENT("a secure table has no budget")
-        if await session.state(contract_v2.SECURE_TABLES, identifier) is None:
+        if await session.state(version_2.SECURE_TABLES, identifier) is None:
             study = snapshots.exact_values(await client.read_document(session, document))
             rows = await _available_rows(context, study, is_secure=True)
             await client.open_secure(
@@ -146,14 +148,14 @@ async def _available_rows(context: Context, study: design.Design, *, is_secure: 
     """Read the consenting patients' charts. A patient is never in both a secure table and a table of another mode."""
     rows = await client.read_charts(context.session, study, await terminology_of(context.database))
     modes = await asyncio.to_thread(store_of(context).modes, [one.patient for one in rows])
-    taken = {patient for patient, mode in modes.items() if (mode == contract_v2.SECURE) != is_secure}
+    taken = {patient for patient, mode in modes.items() if (mode == version_2.SECURE) != is_secure}
     if taken and len(taken) == len(rows):
         raise contract.BOTH_WAYS("every consenting patient is already in a table of another mode")
     return [one for one in rows if one.patient not in taken]
 
 
 async def _table(session: Session, identifier: bytes) -> queries.Table | reports.SecureTable:
-    is_secure = await session.state(contract_v2.SECURE_TABLES, identifier) is not None
+    is_secure = await session.state(version_2.SECURE_TABLES, identifier) is not None
     return await (reports.secure_table if is_secure else queries.table)(session, identifier)
 
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from consilium.applications.questions import contract, contract_v2
+from consilium.applications.questions import contract
+from consilium.applications.questions.contract import version_2
 from consilium.contracts.kernel.calendar import DAY_MS
 from consilium.contracts.network import documents
 from consilium.testkit import contracts as w
@@ -175,20 +176,20 @@ AGGREGATION = some("aggregation")
 RESULT = b'{"missing":[],"counts":[86]}'
 
 
-def opening_secure(who: Actor = NORTH, **changes: Any) -> contract_v2.OpenSecure:
+def opening_secure(who: Actor = NORTH, **changes: Any) -> version_2.OpenSecure:
     plain = {"table": contract.table_id(who.id, "Heart"), "document": document(), "askers": []}
-    return contract_v2.OpenSecure(**{**plain, "until_ms": START_MS + 366 * DAY_MS, **changes})
+    return version_2.OpenSecure(**{**plain, "until_ms": START_MS + 366 * DAY_MS, **changes})
 
 
-def aggregating(tables: Sequence[bytes] = SECURE_TABLES, **changes: Any) -> contract_v2.Aggregate:
+def aggregating(tables: Sequence[bytes] = SECURE_TABLES, **changes: Any) -> version_2.Aggregate:
     plain = {"aggregation": AGGREGATION, "document": document(), "until_ms": START_MS + DAY_MS}
-    return contract_v2.Aggregate(tables=list(tables), **{**plain, **changes})
+    return version_2.Aggregate(tables=list(tables), **{**plain, **changes})
 
 
-JOIN = contract_v2.Join(AGGREGATION, some("key", 32))
-VECTOR = contract_v2.Contribute(AGGREGATION, 0, some("vector", 32), None)
-REPORT = contract_v2.Contribute(AGGREGATION, 1, None, RESULT)
-DECLINE = contract_v2.Decline(AGGREGATION, "declined", [])
+JOIN = version_2.Join(AGGREGATION, some("key", 32))
+VECTOR = version_2.Contribute(AGGREGATION, 0, some("vector", 32), None)
+REPORT = version_2.Contribute(AGGREGATION, 1, None, RESULT)
+DECLINE = version_2.Decline(AGGREGATION, "declined", [])
 SECURE = (*published(), *((one, opening_secure(one)) for one in SITES))
 REQUESTED = (*SECURE, (WEST, aggregating()))
 JOINED = (*REQUESTED, *((one, JOIN) for one in SITES))
@@ -263,11 +264,11 @@ CASES |= {
         ("before all have joined", by(NORTH, VECTOR, *JOINED[:-1])),
         ("twice", by(NORTH, VECTOR, *SUMMED)),
         ("before the round has begun", by(NORTH, REPORT, *SUMMED[:-1])),
-        ("nothing", by(NORTH, contract_v2.Contribute(AGGREGATION, 0, None, None), *JOINED)),
+        ("nothing", by(NORTH, version_2.Contribute(AGGREGATION, 0, None, None), *JOINED)),
         ("the same result", by(SOUTH, REPORT, *SUMMED, (NORTH, REPORT))),
         (
             "another result",
-            by(SOUTH, contract_v2.Contribute(AGGREGATION, 1, None, b"{}"), *SUMMED, (NORTH, REPORT)),
+            by(SOUTH, version_2.Contribute(AGGREGATION, 1, None, b"{}"), *SUMMED, (NORTH, REPORT)),
         ),
         ("after a refusal", by(NORTH, VECTOR, *JOINED, (SOUTH, DECLINE))),
     ],

@@ -11,12 +11,12 @@ import pytest
 
 from consilium.appkit import demo_actors
 from consilium.applications.questions import client
+from consilium.applications.questions.client.secure import reports, screening
+from consilium.applications.questions.database.store import AnswerStore
 from consilium.applications.questions.database.values import UsedRow
 from consilium.applications.questions.model import design, rows
-from consilium.applications.questions.secure import reports, screening
-from consilium.applications.questions.secure.analysis import Result
-from consilium.applications.questions.secure.values import values_of
-from consilium.applications.questions.store import AnswerStore
+from consilium.applications.questions.model.secure.analysis import Result
+from consilium.applications.questions.model.secure.values import values_of
 from consilium.client import RESEARCH, consent, new_id, wait_until_visible
 from consilium.contracts.api import DAY_MS
 

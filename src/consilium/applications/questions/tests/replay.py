@@ -17,12 +17,13 @@ from typing import Any, ClassVar, Final
 
 from consilium.appkit import plugins
 from consilium.applications.questions import client
+from consilium.applications.questions.client import queries
 from consilium.applications.questions.contract import BUDGET_MAX
+from consilium.applications.questions.database.store import AnswerStore
+from consilium.applications.questions.formats import engine
+from consilium.applications.questions.formats.counting_process import Alike
 from consilium.applications.questions.model import privacy_budget, rows
 from consilium.applications.questions.model.design import PATIENT, Column, Design, design_of, word
-from consilium.applications.questions.operations import engine, queries
-from consilium.applications.questions.operations.counting_process import Alike
-from consilium.applications.questions.store import AnswerStore
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records

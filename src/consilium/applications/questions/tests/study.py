@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from consilium.applications.questions import client
+from consilium.applications.questions.client.queries import Table
+from consilium.applications.questions.database.store import AnswerStore
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.rows import Row, row
-from consilium.applications.questions.operations.queries import Table
-from consilium.applications.questions.store import AnswerStore
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import records
 from consilium.client.session import Session

@@ -5,11 +5,13 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from consilium.applications.questions import client, contract_v2
+from consilium.applications.questions import client
+from consilium.applications.questions.client.secure import site
+from consilium.applications.questions.contract import version_2
 from consilium.applications.questions.database.schema import SECURE_ROWS
+from consilium.applications.questions.model.secure import masking
+from consilium.applications.questions.model.secure.analysis import SUM_BYTES
 from consilium.applications.questions.privacy import export
-from consilium.applications.questions.secure import masking, site
-from consilium.applications.questions.secure.analysis import SUM_BYTES
 from consilium.applications.questions.tests.consortium import LINEAR, Consortium, generated, raw, simulate
 from consilium.client import letter_digest, private_data
 from consilium.client.operations.network import governance
@@ -82,11 +84,11 @@ async def test_a_silent_site_is_named_and_no_partial_sum_can_be_read(tmp_path):
 
         places = [silent + one.identity + b"\x02" for one in there.sessions[:2]]
         assert (
-            await code_of(private_data.fetch(care.patient, (), contract_v2.VECTOR, places[0]))
+            await code_of(private_data.fetch(care.patient, (), version_2.VECTOR, places[0]))
             == "letters.not_yours"
         )
         secret, _ = await there.stores[0].aggregations(lambda tables: tables.participation(silent))
-        messages = [await private_data.fetch(care.north, (), contract_v2.VECTOR, one) for one in places]
+        messages = [await private_data.fetch(care.north, (), version_2.VECTOR, one) for one in places]
         vectors = [masking.decrypt(one, secret, 0, 3) for one in messages]
         for vector in (*vectors, masking.add(vectors, SUM_BYTES)):
             assert min(map(abs, masking.decode(vector, SUM_BYTES))) > 2**180
@@ -139,11 +141,11 @@ async def test_a_run_resumes_after_a_failure_and_names_a_false_contribution(tmp_
             broken = await there.request(LINEAR)
             digest = letter_digest(message or b"never delivered")
             await care.west.act(
-                "questions.contribute", contract_v2.Contribute(broken, 0, digest, None), certified=True
+                "questions.contribute", version_2.Contribute(broken, 0, digest, None), certified=True
             )
             if message:
                 await private_data.leave(
-                    care.west, (), contract_v2.VECTOR, broken + care.west.identity + b"\0", message
+                    care.west, (), version_2.VECTOR, broken + care.west.identity + b"\0", message
                 )
             else:
                 monkeypatch.setattr(site, "DELIVERY_MS", -1)

@@ -5,10 +5,10 @@ from datetime import date
 
 import pytest
 
+from consilium.applications.questions.client.charts import ChartReader
+from consilium.applications.questions.formats import counting_process
 from consilium.applications.questions.formats.converter import convert
 from consilium.applications.questions.model import design, matching, rows
-from consilium.applications.questions.operations import counting_process
-from consilium.applications.questions.operations.charts import ChartReader
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.mutations import ignored_fields

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from consilium.applications.questions import client, contract
+from consilium.applications.questions.client import queries
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.privacy_budget import scales
-from consilium.applications.questions.operations import queries
 from consilium.applications.questions.tests.study import COLUMNS, LIST, asthma, raw, study
 from consilium.client.operations.network import governance
 from consilium.contracts.kernel.calendar import DAY_MS

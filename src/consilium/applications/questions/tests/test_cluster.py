@@ -14,7 +14,7 @@ import pytest
 from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.questions import demo
+from consilium.applications.questions.demo import story as demo
 from tests.cluster.desk import Desk
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

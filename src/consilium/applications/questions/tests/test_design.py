@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from consilium.applications.questions.formats.results import describe
 from consilium.applications.questions.model import design
 from consilium.applications.questions.model.design import Filter
-from consilium.applications.questions.operations.results import describe
 from consilium.ledger.errors import Refused
 
 COLUMNS: dict[str, Any] = {

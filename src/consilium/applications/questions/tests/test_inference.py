@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.applications.questions import client
-from consilium.applications.questions.operations import queries
+from consilium.applications.questions.client import queries
 from consilium.applications.questions.tests.study import study
 from consilium.client.operations.network.history import accesses_of
 from tests.chain_observer import mentioning

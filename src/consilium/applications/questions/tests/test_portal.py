@@ -9,7 +9,8 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from consilium.appkit import DemoSite
-from consilium.applications.questions import client, demo_models
+from consilium.applications.questions import client
+from consilium.applications.questions.demo import models as demo_models
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

@@ -6,10 +6,11 @@ import random
 
 import pytest
 
+from consilium.applications.questions.client.secure import reports
 from consilium.applications.questions.model import design
-from consilium.applications.questions.secure import masking, numerics, regression, reports
-from consilium.applications.questions.secure.analysis import StopAggregation
-from consilium.applications.questions.secure.values import Missing
+from consilium.applications.questions.model.secure import masking, numerics, regression
+from consilium.applications.questions.model.secure.analysis import StopAggregation
+from consilium.applications.questions.model.secure.values import Missing
 from consilium.applications.questions.tests.consortium import (
     HEART,
     LINEAR,

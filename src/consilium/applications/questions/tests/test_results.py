@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
+from consilium.applications.questions.formats import results
+from consilium.applications.questions.formats.results import Content, SiteAnswer
 from consilium.applications.questions.model.design import design_of
 from consilium.applications.questions.model.privacy_budget import scales
-from consilium.applications.questions.operations import results
-from consilium.applications.questions.operations.results import Content, SiteAnswer
 
 PERSONS, AGE, MIDDLE, COST, RUNS = 2_000, 3, 60, 600_000, 2_000
 

@@ -7,7 +7,7 @@ import pytest_asyncio
 
 from consilium.appkit import demo_actors
 from consilium.applications.datasets import client as datasets
-from consilium.applications.datasets.operations import researcher_checks
+from consilium.applications.datasets.client import researcher_checks
 from consilium.client import RESEARCH, consent, encode_json
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.operations.records import records

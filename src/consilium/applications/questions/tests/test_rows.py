@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from consilium.applications.questions.client import charts
 from consilium.applications.questions.model import design, rows
-from consilium.applications.questions.operations import charts
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 

@@ -5,7 +5,7 @@ import pytest
 
 from consilium.applications.questions.contract import EXACT
 from consilium.applications.questions.database.schema import SCHEMA
-from consilium.applications.questions.store import Answer, AnswerStore
+from consilium.applications.questions.database.store import Answer, AnswerStore
 from consilium.ledger.api import Refused
 from tests.databases import leaked, store_location
 

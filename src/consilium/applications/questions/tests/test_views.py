@@ -5,10 +5,12 @@ from datetime import date
 
 import pytest
 
-from consilium.applications.questions import client, demo_data
+from consilium.applications.questions import client
+from consilium.applications.questions.client import queries
+from consilium.applications.questions.client.charts import ChartReader
+from consilium.applications.questions.demo import data as demo_data
+from consilium.applications.questions.formats import counting_process, results
 from consilium.applications.questions.model import design, disclosure_audit, matching, rows
-from consilium.applications.questions.operations import counting_process, queries, results
-from consilium.applications.questions.operations.charts import ChartReader
 from consilium.applications.questions.tests.study import raw, study
 from consilium.client.operations.records import records
 from consilium.client.operations.records.records import Payload

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from consilium.applications.recovery import contract, contract_v2
+from consilium.applications.recovery import contract
+from consilium.applications.recovery.contract import version_2
 from consilium.contracts.kernel import settings
 from consilium.ledger import codec
 from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, Actor, ContractHarness
@@ -30,8 +31,8 @@ def vetoing(fresh: Actor = FRESH) -> contract.VetoRecovery:
     return contract.VetoRecovery(fresh.key.public)
 
 
-def cancelling() -> contract_v2.CancelRecovery:
-    return contract_v2.CancelRecovery(PETRA.id, FRESH.key.public)
+def cancelling() -> version_2.CancelRecovery:
+    return version_2.CancelRecovery(PETRA.id, FRESH.key.public)
 
 
 def live(world: ContractHarness) -> None:
@@ -75,8 +76,8 @@ CASES: dict[str, list[Case]] = {
         ("by another institution", by(SOUTH, cancelling(), (NORTH, proposing))),
     ],
     "recovery.recommit": [
-        ("by the patient", by(PETRA, contract_v2.Recommit(care.hidden_anew(PETRA)))),
-        ("of too few compartments", by(PETRA, contract_v2.Recommit(care.hidden_anew(PETRA)[1:]))),
+        ("by the patient", by(PETRA, version_2.Recommit(care.hidden_anew(PETRA)))),
+        ("of too few compartments", by(PETRA, version_2.Recommit(care.hidden_anew(PETRA)[1:]))),
     ],
     "recovery.complete": [
         ("after the waiting time", _ready),

@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consilium.applications.recovery import contract, contract_v2
+from consilium.applications.recovery import contract
+from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
 from consilium.contracts.kernel import settings
 from consilium.contracts.kernel.operation import Contract
@@ -28,7 +29,7 @@ def registry_with(version: Contract) -> Registry:
     return Registry((*CONTRACTS, version))
 
 
-@pytest.fixture(params=[contract.CONTRACT, contract_v2.CONTRACT], ids=["version 1", "version 2"])
+@pytest.fixture(params=[contract.CONTRACT, version_2.CONTRACT], ids=["version 1", "version 2"])
 def world(request: pytest.FixtureRequest) -> ContractHarness:
     harness = ContractHarness(registry=registry_with(request.param))
     return care.with_guardians(harness.populate(), PAUL, DAN, DORA)

@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from consilium.applications.recovery import contract, contract_v2
+from consilium.applications.recovery import contract
+from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
 from consilium.applications.recovery.tests.test_contract import WAIT_MS, registry_with
 from consilium.contracts.people import identity, representation
@@ -37,7 +38,7 @@ def keys_of(world):
 @pytest.mark.parametrize("second", [SOUTH, EAST], ids=["custodian", "other hospital"])
 def test_two_institutions_replace_the_key_after_the_waiting_period(world, second):
     world.ok(NORTH, cases.proposing(world))
-    assert world.events[0].subjects == [PETRA.id, contract_v2.request_id(FRESH.key.public)]
+    assert world.events[0].subjects == [PETRA.id, version_2.request_id(FRESH.key.public)]
     world.time_ms += WAIT_MS
     assert world.refused(NORTH, cases.approving()) == "recovery.approved_already"
     assert world.refused(NORTH, cases.completing()) == "recovery.too_few_approvals"
@@ -110,7 +111,7 @@ def test_a_hospital_cannot_finish_under_version_2_what_it_started_alone_under_ve
     world.registry = registry_with(contract.CONTRACT)
     world.ok(SOUTH, cases.proposing(world))
     assert contract.open_proposals(world.state, PETRA.id, world.time_ms)[0].ready_ms is not None
-    world.registry = registry_with(contract_v2.CONTRACT)
+    world.registry = registry_with(version_2.CONTRACT)
     world.time_ms += WAIT_MS
     assert world.refused(SOUTH, cases.completing()) == "recovery.too_few_approvals"
 
@@ -125,7 +126,7 @@ def test_only_the_proposer_cancels(world):
 
 def test_the_approvals_of_one_proposal_are_bounded(world):
     world.ok(NORTH, cases.proposing(world))
-    hospitals = [w.actor(f"hospital {number}") for number in range(contract_v2.ENTRIES_MAX)]
+    hospitals = [w.actor(f"hospital {number}") for number in range(version_2.ENTRIES_MAX)]
     for one in hospitals:
         w.settle(world, one)
         change(world, one, roles=["manager"])
@@ -136,10 +137,10 @@ def test_the_approvals_of_one_proposal_are_bounded(world):
 
 def test_only_the_patient_replaces_the_category_commitments(world):
     commitments = care.hidden_anew(PETRA)
-    assert world.refused(NORTH, contract_v2.Recommit(commitments)) == "records.not_a_patient"
+    assert world.refused(NORTH, version_2.Recommit(commitments)) == "records.not_a_patient"
     for wrong in ([], commitments[1:], [commitments[0]] * len(commitments)):
-        assert world.refused(PETRA, contract_v2.Recommit(wrong)) == "takeover.classes_incomplete"
-    world.ok(PETRA, contract_v2.Recommit(commitments))
+        assert world.refused(PETRA, version_2.Recommit(wrong)) == "takeover.classes_incomplete"
+    world.ok(PETRA, version_2.Recommit(commitments))
     ids = records.PATIENTS.get(world.state, PETRA.id).compartments
     assert [records.COMPARTMENTS.get(world.state, one).class_commitment for one in ids] == commitments
 

@@ -12,8 +12,9 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from consilium import sdk
-from consilium.applications.recovery import category_backup, client
-from consilium.applications.recovery.reception.recoveries import recovery_number
+from consilium.applications.recovery import client
+from consilium.applications.recovery.client import category_backup
+from consilium.applications.recovery.routes.recoveries import recovery_number
 from consilium.applications.recovery.tests.reception_desk import (
     BORN,
     CLERKS,

@@ -25,15 +25,14 @@ from consilium.appkit import (
 )
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output, parsers
-from consilium.applications.register.client import Taken
+from consilium.applications.register.client import Taken, commitments
+from consilium.applications.register.client.queries import TrialHistory
 from consilium.applications.register.contract import Paper
 from consilium.applications.register.errors import NOT_IN_FORM, UNREAD
 from consilium.applications.register.formats import readers
 from consilium.applications.register.formats.readers import Form
 from consilium.applications.register.model import dates, registration
 from consilium.applications.register.model.registry_numbers import number_of
-from consilium.applications.register.operations import commitments
-from consilium.applications.register.operations.queries import TrialHistory
 from consilium.client import Session, free_path, read_given, write_new
 from consilium.ledger.api import verify_receipt
 

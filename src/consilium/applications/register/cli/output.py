@@ -10,10 +10,10 @@ import msgspec
 
 from consilium.appkit import Answer, ExitStatus, one_line, plain_value as plain, table, when
 from consilium.applications.register.client import Taken
+from consilium.applications.register.client.queries import TrialHistory, VersionDetails
 from consilium.applications.register.model import dates, facts
 from consilium.applications.register.model.facts import Change, Facts, OutcomeChange, Step, Timing
 from consilium.applications.register.model.registration import STATUSES, Registration
-from consilium.applications.register.operations.queries import TrialHistory, VersionDetails
 
 PAPERS: Final = {
     "form": "consent form",

@@ -10,11 +10,11 @@ from typing import Any, Final
 import msgspec
 
 from consilium.applications.register import contract
+from consilium.applications.register.client.queries import Source, TrialHistory, find
 from consilium.applications.register.model import dates, facts, registration
 from consilium.applications.register.model.facts import Step
 from consilium.applications.register.model.registration import Registration
 from consilium.applications.register.model.registry_numbers import number_of
-from consilium.applications.register.operations.queries import Source, TrialHistory, find
 from consilium.client import read_given
 from consilium.contracts.api import DOCUMENT_BYTES_MAX, MediaType
 from consilium.ledger.api import Refused

@@ -15,10 +15,10 @@ from datetime import UTC, datetime, time as clock
 from typing import Any, ClassVar, Final
 
 from consilium.applications.register import client
+from consilium.applications.register.client.queries import TrialHistory
 from consilium.applications.register.formats import aact, readers
 from consilium.applications.register.model.facts import Timing
 from consilium.applications.register.model.registration import STATUSES, Registration
-from consilium.applications.register.operations.queries import TrialHistory
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.ledger.catalogue import CATALOGUE

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from consilium.applications.register import client, contract
+from consilium.applications.register.client import matching
+from consilium.applications.register.client.queries import TrialHistory
 from consilium.applications.register.model import registration
 from consilium.applications.register.model.registration import Registration
-from consilium.applications.register.operations import matching
-from consilium.applications.register.operations.queries import TrialHistory
 from consilium.applications.register.tests.samples import PAIN, made, study
 from consilium.client.operations.network import documents
 from consilium.ledger.errors import Refused

@@ -15,9 +15,9 @@ from consilium.appkit.cli import signing
 from consilium.applications.register import client, contract
 from consilium.applications.register.cli import output as words
 from consilium.applications.register.cli.commands import app
+from consilium.applications.register.client.queries import TrialHistory, VersionDetails
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import dates, registration
-from consilium.applications.register.operations.queries import TrialHistory, VersionDetails
 from consilium.applications.register.tests.samples import PAIN, SAID_MS, made, study
 from consilium.contracts.descriptions import describe_entry
 from consilium.ledger.errors import Refused

@@ -11,10 +11,10 @@ from typing import Any
 import msgspec
 import pytest
 
+from consilium.applications.register.client import queries
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import facts, registration
 from consilium.applications.register.model.facts import RecordedRegistration, Timing
-from consilium.applications.register.operations import queries
 from consilium.applications.register.tests.samples import (
     PAIN,
     SAID_MS,

@@ -11,9 +11,9 @@ from rich.console import Group, RenderableType
 from consilium.appkit import Answer, Budget, committed, naming, qr, table, when
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.client import NewReward
+from consilium.applications.rewards.client.queries import ProgrammeDetails, Reward
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
-from consilium.applications.rewards.operations.queries import ProgrammeDetails, Reward
 from consilium.contracts.api import DAY_MS
 from consilium.formats import money
 

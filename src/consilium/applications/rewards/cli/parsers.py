@@ -14,11 +14,11 @@ import typer
 
 from consilium.appkit import EarnedBy, EarningKey, Node, find_node, plugins
 from consilium.applications.rewards import contract
+from consilium.applications.rewards.client import queries
+from consilium.applications.rewards.client.queries import ProgrammeDetails
 from consilium.applications.rewards.errors import BAD_CODE, NOTHING_TO_EARN_BY
 from consilium.applications.rewards.model import codes
 from consilium.applications.rewards.model.codes import Member
-from consilium.applications.rewards.operations import queries
-from consilium.applications.rewards.operations.queries import ProgrammeDetails
 from consilium.client import Session, named_file, patients, read_given
 from consilium.contracts.api import programme_of
 from consilium.formats import (

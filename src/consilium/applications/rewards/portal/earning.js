@@ -1,4 +1,4 @@
-// What a member earned, and earning more, from home (client.py): the member's key and that of what was seen sign, and an institution's
+// What a member earned, and earning more, from home (client/__init__.py): the member's key and that of what was seen sign, and an institution's
 // node hands it in.
 
 import { carry, signed, wordOf } from "consilium-web/client/carrying.js";

@@ -35,6 +35,7 @@ from consilium.applications.supply.cli.context import (
     opened,
     record,
 )
+from consilium.applications.supply.database.records import Lot
 from consilium.applications.supply.errors import TOO_PRECISE
 from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import scanned
@@ -50,7 +51,6 @@ from consilium.applications.supply.model.events import (
     VoidShipping,
 )
 from consilium.applications.supply.model.expiry import midnight_after
-from consilium.applications.supply.store.records import Lot
 from consilium.applications.supply.workflows import (
     capture,
     inventory,

@@ -17,13 +17,13 @@ from consilium.appkit import Node, Signer, StoreLocation, argument, nobody, opti
 from consilium.applications.supply.cli.output import day_of
 from consilium.applications.supply.contract import NOT_IN_SHIPMENT, NOT_THE_HOLDER, SOLD_ALREADY, UNKNOWN
 from consilium.applications.supply.contract.packs import UNKNOWN_PACK
+from consilium.applications.supply.database.records import Lot
+from consilium.applications.supply.database.store import BOOK_FILE, InventoryDatabase
 from consilium.applications.supply.errors import HERE_ALREADY
 from consilium.applications.supply.formats.codes import scanned
 from consilium.applications.supply.formats.event_members import PIECES
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration
-from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase
-from consilium.applications.supply.store.records import Lot
 from consilium.applications.supply.workflows import capture, typed_events
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.lot_transfers import whole_lot

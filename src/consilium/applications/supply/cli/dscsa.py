@@ -19,17 +19,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from consilium.applications.supply.cli.output import day_of, last_day, quantity_value
+from consilium.applications.supply.database import trades
+from consilium.applications.supply.database.stock import lots_of, pack_of
+from consilium.applications.supply.database.store import InventoryDatabase
+from consilium.applications.supply.database.trades import COUNTED, Trade
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store import trades
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.stock import lots_of, pack_of
-from consilium.applications.supply.store.trades import COUNTED, Trade
 from consilium.client import read_given
 from consilium.formats import csv_reader
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 TABLE_BYTES_MAX: Final = 64 * 1024 * 1024
 OF_PRODUCT: Final = ("name", "strength", "form", "container")

@@ -12,12 +12,12 @@ from rich.console import Group, RenderableType
 from consilium.appkit import Answer, ExitStatus, plural, qr, sheet, table
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract.packs import Party
+from consilium.applications.supply.database.records import Lot, State
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import ErrorDeclaration, SupplierShipment
 from consilium.applications.supply.model.expiry import doubtful_day
 from consilium.applications.supply.model.measures import Step, described
 from consilium.applications.supply.model.pack_receipts import PackReceipt
-from consilium.applications.supply.store.records import Lot, State
 from consilium.applications.supply.workflows import typed_events
 from consilium.applications.supply.workflows.capture import Outcome
 from consilium.applications.supply.workflows.inventory import IncomingShipment, RecalledStock, Row

@@ -11,8 +11,8 @@ import typer
 
 from consilium.appkit import Answer, ExitStatus, Report, plural, stopwatch_s
 from consilium.applications.supply.cli import output
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats.codes import scanned
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.verify import verify
 from consilium.client import Session
 from consilium.ledger.api import Refused

@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.cli import context
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys, serial_lookup
 from consilium.applications.supply.model.events import Dispensing
 from consilium.applications.supply.model.pack_receipts import PackReceipt, found_in
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.typed_events import ScannedGoods, as_listed, manual_event
 from consilium.client import Session
 

@@ -13,6 +13,8 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.appkit import Problem, Response, RouteError, wall_ms
+from consilium.applications.supply.database import capture_jobs, event_search
+from consilium.applications.supply.database.records import CaptureJob
 from consilium.applications.supply.errors import (
     BAD_DOCUMENT,
     BAD_HEADER,
@@ -26,8 +28,6 @@ from consilium.applications.supply.formats.problems import said
 from consilium.applications.supply.model.events import ErrorDeclaration, subject_of
 from consilium.applications.supply.routes import protocol
 from consilium.applications.supply.routes.protocol import CAPTURE_EVENTS_MAX, Call, route
-from consilium.applications.supply.store import capture_jobs, event_search
-from consilium.applications.supply.store.records import CaptureJob
 from consilium.applications.supply.workflows import capture
 from consilium.applications.supply.workflows.capture import Outcome, ParsedDocument, Recorder
 from consilium.formats import dates, strict

@@ -10,12 +10,12 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from consilium.appkit import Context, Request, Route
+from consilium.applications.supply.database.records import Lot, Pack
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.errors import NOT_FOUND, OTHER_LOT
 from consilium.applications.supply.formats import product_names
 from consilium.applications.supply.formats.codes import CODE_CHARS_MAX, scanned
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Lot, Pack
 from consilium.applications.supply.workflows import capture, goods_in, lot_actions, worklists
 from consilium.applications.supply.workflows.goods_in import ScanResult
 from consilium.applications.supply.workflows.lot_actions import Action

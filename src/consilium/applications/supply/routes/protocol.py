@@ -12,12 +12,12 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from consilium.appkit import Context, Problem, Request, Response, Route, RouteError
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_ACCEPTABLE, TOO_MANY_EVENTS
 from consilium.applications.supply.formats.epcis_writer import VERSION
 from consilium.applications.supply.formats.event_bodies import encode
 from consilium.applications.supply.formats.event_queries import positive_integer
 from consilium.applications.supply.formats.problems import NotValid, said
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.ledger.api import Refused
 
 ROOT: Final = "epcis"

@@ -11,6 +11,8 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from consilium.appkit import Response, Route, wall_ms
+from consilium.applications.supply.database import event_search, named_queries
+from consilium.applications.supply.database.event_search import Page, Position
 from consilium.applications.supply.errors import BAD_HEADER, BAD_QUERY, NOT_FOUND, TOO_MANY_EVENTS
 from consilium.applications.supply.formats import epcis_writer, event_queries
 from consilium.applications.supply.formats.event_bodies import decode, encode
@@ -19,8 +21,6 @@ from consilium.applications.supply.formats.problems import said
 from consilium.applications.supply.model.vocabulary import is_uri
 from consilium.applications.supply.routes import protocol
 from consilium.applications.supply.routes.protocol import PAGING, Call, route
-from consilium.applications.supply.store import event_search, named_queries
-from consilium.applications.supply.store.event_search import Page, Position
 from consilium.formats import read_json
 
 DEFINITION_BYTES_MAX: Final = 64 * 1024

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from consilium.applications.supply import client
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.capture import capture
 from consilium.client.session import Session
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, later, network

@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
+from consilium.applications.supply.database import stock
+from consilium.applications.supply.database.records import Pack
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.records import Pack
 from consilium.applications.supply.tests.replay_parties import Numbers, Parties
 from consilium.client.certified_state import CertifiedState
 from consilium.ledger.errors import Refused

@@ -16,10 +16,10 @@ from typing import Any, Final
 import msgspec
 
 from consilium.applications.supply import client
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, ErrorDeclaration, Event, Label
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows.capture import Recorder
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.socket_client import SocketClient

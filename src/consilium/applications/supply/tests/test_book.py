@@ -9,13 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from consilium.applications.supply.database.legacy import VERSION_MAX
+from consilium.applications.supply.database.records import Pack, PendingPrivateData, PendingTransaction
+from consilium.applications.supply.database.store import InventoryDatabase
+from consilium.applications.supply.database.unit_of_work import Inventory
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store.database import (
-    InventoryDatabase,
-)
-from consilium.applications.supply.store.legacy import VERSION_MAX
-from consilium.applications.supply.store.records import Pack, PendingPrivateData, PendingTransaction
-from consilium.applications.supply.store.unit_of_work import Inventory
 from consilium.ledger.errors import Refused
 
 LOT = b"l" * 16

@@ -7,12 +7,12 @@ import pytest
 import sqlalchemy as sa
 
 from consilium.applications.supply import client
+from consilium.applications.supply.database import schema
+from consilium.applications.supply.database.records import PendingTransaction
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats import documents, epcis_writer
 from consilium.applications.supply.formats.event_bodies import decode, encode
 from consilium.applications.supply.model import events, gs1_keys
-from consilium.applications.supply.store import schema
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import PendingTransaction
 from consilium.applications.supply.tests import market, papers, traders
 from consilium.applications.supply.tests.market import MAKER, PHARMACY, WHOLESALER, packs
 from consilium.applications.supply.tests.traders import GTIN, code

@@ -5,7 +5,8 @@ from decimal import Decimal
 
 import pytest
 
-from consilium.applications.supply import client, hooks, seed
+from consilium.applications.supply import client, hooks
+from consilium.applications.supply.demo import seed
 from consilium.applications.supply.model import events, gs1_keys
 from consilium.applications.supply.tests import market, papers, traders
 from consilium.applications.supply.tests.traders import GTIN, LOT, code

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from consilium.applications.supply import client
-from consilium.applications.supply.store.database import InventoryDatabase
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.tests.traders import GTIN, PREFIX, Trader, code
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.portal.conftest import (

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.supply.store import legacy, schema
-from consilium.applications.supply.store.database import BOOK_FILE, InventoryDatabase
+from consilium.applications.supply.database import legacy, schema
+from consilium.applications.supply.database.store import BOOK_FILE, InventoryDatabase
 from consilium.applications.supply.tests.traders import GTIN, trade
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network

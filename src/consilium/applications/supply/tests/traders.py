@@ -12,8 +12,8 @@ from typing import Any
 
 from consilium.applications.supply import client
 from consilium.applications.supply.cli import context
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model.events import Commissioning, Dispensing, Receiving, Shipping
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import inventory, typed_events
 from consilium.client.session import Session
 from consilium.testkit.memory.network import MemoryNetwork, network

@@ -7,17 +7,17 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from consilium.applications.supply import contract
+from consilium.applications.supply.database import stock, tally
+from consilium.applications.supply.database.records import Lot, Note, Pack, PackQuantity, Shipment
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import packing_lists
 from consilium.applications.supply.model.measures import Step
 from consilium.applications.supply.model.transfers import OutgoingShipment
-from consilium.applications.supply.store import stock, tally
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Lot, Note, Pack, PackQuantity, Shipment
 from consilium.client import Bookmark, EventCursor, RpcClient, Session, private_data
 from consilium.ledger.api import EVENT_BYTES_MAX, Refused, codec
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 AT_ONCE: Final = 16
 _SEEN: Final = "shipments"

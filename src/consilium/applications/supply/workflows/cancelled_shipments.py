@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
-from consilium.applications.supply.store import stock, tally
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Pack
+from consilium.applications.supply.database import stock, tally
+from consilium.applications.supply.database.records import Pack
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.client import CertifiedState, Session
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 
 async def forget(session: Session, book: InventoryDatabase) -> None:

@@ -29,6 +29,9 @@ from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract import version_2
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
+from consilium.applications.supply.database import stock
+from consilium.applications.supply.database.records import PendingPrivateData, PendingTransaction
+from consilium.applications.supply.database.store import DatabaseOutbox, InventoryDatabase
 from consilium.applications.supply.errors import REPEATED_EVENT
 from consilium.applications.supply.formats import documents, supplier_files
 from consilium.applications.supply.formats.event_bodies import EventBody
@@ -46,9 +49,6 @@ from consilium.applications.supply.model.events import (
     VoidShipping,
 )
 from consilium.applications.supply.model.transfers import Act, Move, joined, operations
-from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import DatabaseOutbox, InventoryDatabase
-from consilium.applications.supply.store.records import PendingPrivateData, PendingTransaction
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.event_rules import (
     EventEffects,

@@ -8,21 +8,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from consilium.appkit import lazy_module
+from consilium.applications.supply.database.records import LoggedEvent, RecordedEvent
+from consilium.applications.supply.database.stock import lots_of
 from consilium.applications.supply.formats import epcis_json, epcis_writer, manual_bodies
 from consilium.applications.supply.formats.event_bodies import EventBody, decode, encode
 from consilium.applications.supply.formats.event_hash import event_hash
 from consilium.applications.supply.formats.problems import Faults
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Commissioning, ErrorDeclaration, Event, Receiving
-from consilium.applications.supply.store.records import LoggedEvent, RecordedEvent
-from consilium.applications.supply.store.stock import lots_of
 from consilium.formats import dates
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store import queries
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database import queries
+    from consilium.applications.supply.database.unit_of_work import Inventory
 else:  # This module imports SQLAlchemy, which commands without a database do not need.
-    queries = lazy_module("consilium.applications.supply.store.queries")
+    queries = lazy_module("consilium.applications.supply.database.queries")
 
 
 def append(

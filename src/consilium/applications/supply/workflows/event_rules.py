@@ -19,6 +19,16 @@ import msgspec
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import PACKS_MAX
+from consilium.applications.supply.database import stock, tally, trades
+from consilium.applications.supply.database.records import (
+    Case,
+    Note,
+    Pack,
+    PackQuantity,
+    RecordedEvent,
+    State,
+)
+from consilium.applications.supply.database.stock import lots_of, pack_of
 from consilium.applications.supply.errors import (
     ALREADY_PACKED,
     ID_CONFLICT,
@@ -57,21 +67,11 @@ from consilium.applications.supply.model.measures import described
 from consilium.applications.supply.model.packing_lists import LISTED_MAX, LOTS_MAX
 from consilium.applications.supply.model.serial_lookup import ListedPack, Manufacturer
 from consilium.applications.supply.model.transfers import Act, Move, OutgoingShipment, PackSelection
-from consilium.applications.supply.store import stock, tally, trades
-from consilium.applications.supply.store.records import (
-    Case,
-    Note,
-    Pack,
-    PackQuantity,
-    RecordedEvent,
-    State,
-)
-from consilium.applications.supply.store.stock import lots_of, pack_of
 from consilium.applications.supply.workflows import event_logging, lot_transfers, new_lots, supplier_shipments
 from consilium.contracts.api import DAY_MS
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 HERE: Final[tuple[State, ...]] = ("held",)
 HERE_OR_ASIDE: Final[tuple[State, ...]] = ("held", "aside")

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import msgspec
 
 from consilium.applications.supply import contract
+from consilium.applications.supply.database import stock, tally, trades
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.errors import HERE_ALREADY, NO_SERIAL
 from consilium.applications.supply.formats.codes import Scan, scanned
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, Label, Receiving, Unpacking
-from consilium.applications.supply.store import stock, tally, trades
-from consilium.applications.supply.store.database import InventoryDatabase
 from consilium.applications.supply.workflows import inventory, lot_actions, verify, worklists
 from consilium.applications.supply.workflows.lot_actions import Action
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
@@ -25,7 +25,7 @@ from consilium.formats import dates
 from consilium.ledger.api import Refused
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 Verdict = Literal[
     "good",

@@ -9,12 +9,12 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from consilium.applications.supply import client, contract
+from consilium.applications.supply.database.records import Case, Lot, Pack, PackQuantity, State
+from consilium.applications.supply.database.stock import is_from_supplier
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.formats import codes
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Case, Lot, Pack, PackQuantity, State
-from consilium.applications.supply.store.stock import is_from_supplier
 from consilium.applications.supply.workflows import arrivals, cancelled_shipments
 from consilium.applications.supply.workflows.recalls import recalled
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
@@ -22,7 +22,7 @@ from consilium.client import EventCursor, Session
 from consilium.ledger.api import codec
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 RECALLED: Final = contract.RECALL_CHANGED.name
 

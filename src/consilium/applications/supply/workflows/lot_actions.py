@@ -12,11 +12,11 @@ import msgspec
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract.packs import MORE_THAN_THERE
+from consilium.applications.supply.database import tally, trades
+from consilium.applications.supply.database.records import Lot, PackQuantity, State
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, Destroying, Event, Hold, Shipping, Unpacking
-from consilium.applications.supply.store import tally, trades
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Lot, PackQuantity, State
 from consilium.applications.supply.workflows import capture, inventory, typed_events, worklists
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.applications.supply.workflows.typed_events import ScannedGoods
@@ -24,7 +24,7 @@ from consilium.applications.supply.workflows.worklists import QUARANTINED
 from consilium.client import Session
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 
 @dataclass(frozen=True, slots=True)

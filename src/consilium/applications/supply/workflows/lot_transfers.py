@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
+from consilium.applications.supply.database import tally
+from consilium.applications.supply.database.records import Lot, Pack, PackQuantity
+from consilium.applications.supply.database.stock import lots_of
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount
 from consilium.applications.supply.model.transfers import Act, Move, PackSelection, spans_of
-from consilium.applications.supply.store import tally
-from consilium.applications.supply.store.records import Lot, Pack, PackQuantity
-from consilium.applications.supply.store.stock import lots_of
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 
 def lots_to_convert(store: Inventory, amounts: Iterable[Amount]) -> list[Lot]:

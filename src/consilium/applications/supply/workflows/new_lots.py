@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, cast
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
 from consilium.applications.supply.contract.packs import PACKS_MAX
+from consilium.applications.supply.database.records import Lot, Origin
+from consilium.applications.supply.database.stock import lots_of
 from consilium.applications.supply.model import expiry, measures
 from consilium.applications.supply.model.events import Amount, Label
-from consilium.applications.supply.store.records import Lot, Origin
-from consilium.applications.supply.store.stock import lots_of
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 
 def lot_for(

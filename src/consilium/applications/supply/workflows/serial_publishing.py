@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from consilium.applications.supply import client, contract
 from consilium.applications.supply.contract.packs import Span
+from consilium.applications.supply.database.records import ListedRange, PendingPrivateData
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import serial_lookup
 from consilium.applications.supply.model.transfers import spans_of
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import ListedRange, PendingPrivateData
 from consilium.applications.supply.workflows.event_rules import Facts
 from consilium.client import Session, letter_digest, private_data
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 _Number: TypeAlias = tuple[str, int]
 """A product's GTIN and a page number in its list."""

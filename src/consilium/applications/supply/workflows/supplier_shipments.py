@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Final
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.client import new_id
+from consilium.applications.supply.database import stock, tally
+from consilium.applications.supply.database.records import Case, Pack, PackQuantity, Shipment
 from consilium.applications.supply.errors import NO_CONTENTS, SERIAL_TAKEN
 from consilium.applications.supply.model import gs1_keys
 from consilium.applications.supply.model.events import Amount, SupplierShipment
-from consilium.applications.supply.store import stock, tally
-from consilium.applications.supply.store.records import Case, Pack, PackQuantity, Shipment
 from consilium.applications.supply.workflows import new_lots
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 UNNUMBERED: Final = -1
 """The number of a pack that is not on the ledger yet."""

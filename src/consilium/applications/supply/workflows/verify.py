@@ -14,12 +14,12 @@ from typing import Final, Literal, NamedTuple
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import Goods, packs
 from consilium.applications.supply.contract.packs import Party, Span
+from consilium.applications.supply.database.store import InventoryDatabase
+from consilium.applications.supply.database.trades import COUNTED, of_lot
 from consilium.applications.supply.errors import NO_SERIAL, NOT_AS_PRINTED, NOT_LISTED, NOT_MADE_HERE
 from consilium.applications.supply.formats import scanner_faults
 from consilium.applications.supply.formats.codes import Scan
 from consilium.applications.supply.model import expiry, gs1_keys, serial_lookup
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.trades import COUNTED, of_lot
 from consilium.applications.supply.workflows.supplier_shipments import UNNUMBERED
 from consilium.client import CertifiedState, RefusedByLedger, RpcClient, Session, registry, rehearse
 from consilium.contracts.api import identity

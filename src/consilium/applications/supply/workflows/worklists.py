@@ -12,16 +12,16 @@ import msgspec
 
 from consilium.applications.supply import contract
 from consilium.applications.supply.contract import packs
+from consilium.applications.supply.database import stock
+from consilium.applications.supply.database.records import Lot, Pack, State
+from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.model import gs1_keys
-from consilium.applications.supply.store import stock
-from consilium.applications.supply.store.database import InventoryDatabase
-from consilium.applications.supply.store.records import Lot, Pack, State
 from consilium.applications.supply.workflows import inventory
 from consilium.client import CertifiedState, Session
 from consilium.formats import dates
 
 if TYPE_CHECKING:
-    from consilium.applications.supply.store.unit_of_work import Inventory
+    from consilium.applications.supply.database.unit_of_work import Inventory
 
 EXPIRING_DAYS: Final = 90
 LISTED_PACKS_MAX: Final = 2_000

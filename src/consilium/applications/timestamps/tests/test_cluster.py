@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from consilium.applications.timestamps import files
+from consilium.applications.timestamps.formats import files
 from consilium.cli.main import app
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -7,8 +7,9 @@ from hashlib import sha256
 import pytest
 from msgspec.structs import replace
 
-from consilium.applications.timestamps import client, files
-from consilium.applications.timestamps.proofs import Batch, Proof, Verifier
+from consilium.applications.timestamps import client
+from consilium.applications.timestamps.formats import files
+from consilium.applications.timestamps.formats.proofs import Batch, Proof, Verifier
 from consilium.client.rpc.values import Hex32
 from consilium.ledger import merkle
 from consilium.ledger.crypto import Tag

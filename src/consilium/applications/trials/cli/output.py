@@ -7,16 +7,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from consilium.appkit import Answer, ExitStatus, table, when
+from consilium.applications.trials.client.data_import import ImportResult
+from consilium.applications.trials.client.queries import TrialOverview
+from consilium.applications.trials.client.results import Row, Summary
+from consilium.applications.trials.client.safety import Safety
 from consilium.applications.trials.contract import documents
 from consilium.applications.trials.contract.data import Reaction
 from consilium.applications.trials.contract.documents import TrialRegistration
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course
 from consilium.applications.trials.formats.randomisation_file import letters
-from consilium.applications.trials.operations.data_import import ImportResult
-from consilium.applications.trials.operations.queries import TrialOverview
-from consilium.applications.trials.operations.results import Row, Summary
-from consilium.applications.trials.operations.safety import Safety
 
 
 def shown(

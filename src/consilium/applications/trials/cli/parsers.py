@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Annotated, Final
 
 from consilium.appkit import Node, StoreLocation, argument, identifier, option
+from consilium.applications.trials.client import national_identifiers
+from consilium.applications.trials.client.national_identifiers import Tagger
 from consilium.applications.trials.contract.trial import UNKNOWN
-from consilium.applications.trials.operations import national_identifiers
-from consilium.applications.trials.operations.national_identifiers import Tagger
-from consilium.applications.trials.store import FOLDER, SUFFIX, SiteLog
+from consilium.applications.trials.database.store import FOLDER, SUFFIX, SiteLog
 from consilium.client import Session, patients, private_folder, read_given
 from consilium.formats import OfficialNumber, as_utf8, official_number
 from consilium.ledger.api import Refused

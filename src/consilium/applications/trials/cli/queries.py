@@ -24,11 +24,7 @@ from consilium.appkit import (
 )
 from consilium.applications.trials.cli import output
 from consilium.applications.trials.cli.parsers import CodeArgument, FormOption, TrialArgument
-from consilium.applications.trials.contract import documents
-from consilium.applications.trials.contract.trial import drawing_of
-from consilium.applications.trials.formats import randomisation_file
-from consilium.applications.trials.model import audit_trail, participant_key, random_draw
-from consilium.applications.trials.operations import (
+from consilium.applications.trials.client import (
     data_entry,
     national_identifiers,
     queries,
@@ -36,6 +32,10 @@ from consilium.applications.trials.operations import (
     safety,
     unblinded,
 )
+from consilium.applications.trials.contract import documents
+from consilium.applications.trials.contract.trial import drawing_of
+from consilium.applications.trials.formats import randomisation_file
+from consilium.applications.trials.model import audit_trail, participant_key, random_draw
 from consilium.client import Session, carry, write_new
 from consilium.contracts.api import DAY_MS
 from consilium.ledger.api import Refused

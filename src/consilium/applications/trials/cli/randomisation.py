@@ -21,9 +21,9 @@ from consilium.appkit import (
 )
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.parsers import ParticipantArgument, Reason, TrialArgument
+from consilium.applications.trials.client import emergency, unblinded
 from consilium.applications.trials.contract.randomisation import RANDOMISED
 from consilium.applications.trials.formats.randomisation_file import letters
-from consilium.applications.trials.operations import emergency, unblinded
 from consilium.client import EventCursor, Session
 
 app = group()

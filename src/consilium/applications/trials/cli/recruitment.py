@@ -28,10 +28,10 @@ from consilium.appkit import (
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import parsers
 from consilium.applications.trials.cli.parsers import BookOption, TrialArgument
+from consilium.applications.trials.client import recruiting
+from consilium.applications.trials.client.recruiting import PatientInvitation, Screening
 from consilium.applications.trials.model import eligibility
 from consilium.applications.trials.model.private_data import REACH_CHARS_MAX
-from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.operations.recruiting import PatientInvitation, Screening
 from consilium.client import Session, read_given
 from consilium.contracts.api import SMALLEST
 from consilium.ledger.api import DIGEST_BYTES, Refused

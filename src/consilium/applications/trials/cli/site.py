@@ -28,13 +28,13 @@ from consilium.appkit import (
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output, parsers
 from consilium.applications.trials.cli.parsers import BookOption, PersonArgument, Reason, TrialArgument
+from consilium.applications.trials.client import accounts, data_entry, data_import, queries
 from consilium.applications.trials.contract.participants import PARTICIPANTS
 from consilium.applications.trials.contract.trial import UNKNOWN
+from consilium.applications.trials.database.store import Person
 from consilium.applications.trials.errors import NAME_TAKEN
 from consilium.applications.trials.formats import odm, readers
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.operations import accounts, data_entry, data_import, queries
-from consilium.applications.trials.store import Person
 from consilium.client import SECRET_MODE, Session, Wallet, require_linkable, write_new
 from consilium.contracts.api import DAY_MS
 from consilium.formats import OfficialNumber

@@ -1,4 +1,4 @@
-// The responses of the coordinator's routes (`coordinator/worklist.py`), and the texts that describe them.
+// The responses of the coordinator's routes (`routes/worklist.py`), and the texts that describe them.
 
 import { formatDate, t, tag, type Tone } from "consilium-web/portal/parts/kit.ts";
 

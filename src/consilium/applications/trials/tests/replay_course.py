@@ -13,22 +13,22 @@ from pathlib import Path
 from typing import Any, Final
 
 from consilium.applications.trials import client
-from consilium.applications.trials.contract.participants import ENROLLED_ALREADY
-from consilium.applications.trials.contract.trial import Apart, Design, Drawing
-from consilium.applications.trials.errors import BROKEN_TRAIL, OF_AGE
-from consilium.applications.trials.formats.fhir import Subject
-from consilium.applications.trials.formats.odm import Item
-from consilium.applications.trials.model import audit_trail, participant_key
-from consilium.applications.trials.model.audit_trail import OWN_CONSENT
-from consilium.applications.trials.model.participant_key import ParticipantKey
-from consilium.applications.trials.operations import (
+from consilium.applications.trials.client import (
     data_entry,
     data_import,
     emergency,
     national_identifiers,
     queries,
 )
-from consilium.applications.trials.store import Person, SiteLog
+from consilium.applications.trials.contract.participants import ENROLLED_ALREADY
+from consilium.applications.trials.contract.trial import Apart, Design, Drawing
+from consilium.applications.trials.database.store import Person, SiteLog
+from consilium.applications.trials.errors import BROKEN_TRAIL, OF_AGE
+from consilium.applications.trials.formats.fhir import Subject
+from consilium.applications.trials.formats.odm import Item
+from consilium.applications.trials.model import audit_trail, participant_key
+from consilium.applications.trials.model.audit_trail import OWN_CONSENT
+from consilium.applications.trials.model.participant_key import ParticipantKey
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity.patients import Member
 from consilium.client.session import Session, new_id

@@ -11,10 +11,7 @@ import pytest
 
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import output
-from consilium.applications.trials.contract import randomisation
-from consilium.applications.trials.contract.trial import Apart, Design, Drawing
-from consilium.applications.trials.model import audit_trail, participant_key
-from consilium.applications.trials.operations import (
+from consilium.applications.trials.client import (
     data_entry,
     emergency,
     national_identifiers,
@@ -23,7 +20,10 @@ from consilium.applications.trials.operations import (
     safety,
     unblinded,
 )
-from consilium.applications.trials.store import Person, SiteLog
+from consilium.applications.trials.contract import randomisation
+from consilium.applications.trials.contract.trial import Apart, Design, Drawing
+from consilium.applications.trials.database.store import Person, SiteLog
+from consilium.applications.trials.model import audit_trail, participant_key
 from consilium.config.simulated_clock import reach
 from consilium.contracts.kernel.calendar import is_quarter_day
 from consilium.testkit.memory.network import DAY_MS, MemoryNetwork, code_of, later, network, staff

@@ -12,7 +12,8 @@ import pytest
 from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.trials import client, demo
+from consilium.applications.trials import client
+from consilium.applications.trials.demo import story as demo
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.identity import patients
 from consilium.testkit.local_cluster import LocalCluster

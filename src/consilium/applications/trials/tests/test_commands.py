@@ -12,8 +12,8 @@ import pytest
 
 from consilium.applications.trials import client
 from consilium.applications.trials.cli import queries, site
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.applications.trials.tests.test_odm import FILE
 from consilium.client.wallet import Wallet

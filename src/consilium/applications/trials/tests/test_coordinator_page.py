@@ -6,7 +6,7 @@ import re
 import pytest
 
 from consilium.appkit import DemoSite
-from consilium.applications.trials.operations import data_entry, queries
+from consilium.applications.trials.client import data_entry, queries
 from consilium.client.events import wait_until_visible
 from tests.portal.conftest import (
     browser_program as browser_program,

@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.applications.trials import client
+from consilium.applications.trials.client import data_entry, queries
 from consilium.applications.trials.contract.trial import Design, Drawing
+from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.operations import data_entry, queries
-from consilium.applications.trials.store import SiteLog
 from consilium.client.events import wait_until_visible
 from tests.cluster.application_gateway import gateway_of
 

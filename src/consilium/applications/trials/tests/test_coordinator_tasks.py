@@ -6,8 +6,8 @@ import pytest
 
 from consilium.applications.trials.contract.participants import Participant
 from consilium.applications.trials.contract.trial import Course, InForce
-from consilium.applications.trials.coordinator import tasks
-from consilium.applications.trials.coordinator.settings import Visit
+from consilium.applications.trials.routes import tasks
+from consilium.applications.trials.routes.settings import Visit
 
 COURSE = Course(forms=[InForce(1, 0, None), InForce(2, 100, None), InForce(3, 200, 300)])
 SCHEDULE = [Visit("Week 1", 7, ("pain", "weight"), window_days=2)]

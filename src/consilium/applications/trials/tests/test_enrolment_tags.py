@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from consilium.applications.trials import client
+from consilium.applications.trials.client import accounts, national_identifiers as identifiers
 from consilium.applications.trials.contract.participants import TAGS
 from consilium.applications.trials.contract.trial import Apart
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.operations import accounts, national_identifiers as identifiers
-from consilium.applications.trials.store import Person, SiteLog
 from consilium.client.operations.identity import enrolment_tags, patients
 from consilium.client.rpc import enrolment_tags as rpc
 from consilium.formats.national_identifiers import official_number

@@ -7,9 +7,9 @@ from itertools import permutations
 
 import pytest
 
+from consilium.applications.trials.client import data_entry, data_import, results
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import odm, readers, redcap, spreadsheet
-from consilium.applications.trials.operations import data_entry, data_import, results
-from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.applications.trials.tests.test_odm import exported
 from consilium.formats import strict

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from consilium.applications.trials import client
+from consilium.applications.trials.client import data_entry, emergency, queries
 from consilium.applications.trials.contract.trial import Apart
-from consilium.applications.trials.operations import data_entry, emergency, queries
-from consilium.applications.trials.store import Person, SiteLog
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled, known_as
 from consilium.testkit.memory.network import DAY_MS, later, network
 

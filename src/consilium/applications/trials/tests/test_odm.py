@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from consilium.applications.trials.client import data_entry, data_import
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import odm
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry
-from consilium.applications.trials.operations import data_entry, data_import
-from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import begun, enrolled
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from consilium.applications.trials import client
-from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.store import SiteLog
+from consilium.applications.trials.client import recruiting
+from consilium.applications.trials.database.store import SiteLog
 from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.events import wait_until_visible
 from consilium.client.operations.consent import consent

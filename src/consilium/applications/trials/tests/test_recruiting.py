@@ -11,10 +11,10 @@ import pytest
 
 from consilium.applications.trials import client
 from consilium.applications.trials.cli.recruitment import app
+from consilium.applications.trials.client import recruiting
 from consilium.applications.trials.contract import recruitment
+from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.model import eligibility, screening
-from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import begun
 from consilium.client import wallet as wallets
 from consilium.client.operations.consent import consent

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from consilium.applications.trials import client
+from consilium.applications.trials.client import recruiting
+from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.formats import readers
 from consilium.applications.trials.model import eligibility, screening
-from consilium.applications.trials.operations import recruiting
-from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import begun
 from consilium.applications.trials.tests.test_recruiting import TODAY, chart, patient, raw
 from consilium.formats import strict

@@ -8,9 +8,9 @@ from unittest.mock import AsyncMock
 import pytest
 
 from consilium.applications.trials.cli import parsers
+from consilium.applications.trials.client import data_entry, data_import, queries, results
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import spreadsheet
-from consilium.applications.trials.operations import data_entry, data_import, queries, results
-from consilium.applications.trials.store import Person, SiteLog
 from consilium.applications.trials.tests.test_client import enrolled, running
 from consilium.ledger.errors import Refused
 

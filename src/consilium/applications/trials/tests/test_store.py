@@ -5,11 +5,11 @@ import pytest
 from msgspec.structs import replace
 
 from consilium.appkit import plugins
-from consilium.applications.trials import store
+from consilium.applications.trials.database import store
 from consilium.applications.trials.database.schema import SCHEMA
+from consilium.applications.trials.database.store import Asked, Batch, Person, SiteLog
 from consilium.applications.trials.model.private_data import Entry
 from consilium.applications.trials.privacy import PRIVACY
-from consilium.applications.trials.store import Asked, Batch, Person, SiteLog
 from consilium.ledger.api import Refused, codec
 from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from consilium.applications.trials import client
+from consilium.applications.trials.client import data_entry, queries, results, unblinded
+from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key
-from consilium.applications.trials.operations import data_entry, queries, results, unblinded
-from consilium.applications.trials.store import SiteLog
 from consilium.applications.trials.tests.test_client import OUTCOMES, begun, known_as
 from consilium.testkit.memory.network import later, network
 

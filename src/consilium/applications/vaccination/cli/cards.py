@@ -45,7 +45,7 @@ def verify(
 
     The command takes keys and revocation lists only from the trust list, and opens no address.
     """
-    from consilium.applications.vaccination.health_cards import inputs, trust, verification
+    from consilium.applications.vaccination.formats.health_cards import inputs, trust, verification
 
     issuers = trust.load(trust_list, issuer, crls=revocation_lists or ())
     key = None if link is None else text_files.decode(_content(link, inputs.INPUT_BYTES_MAX))

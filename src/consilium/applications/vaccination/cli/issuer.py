@@ -52,7 +52,7 @@ async def card(
 
     If you later withdraw or correct a certificate, its cards are revoked.
     """
-    from consilium.applications.vaccination.health_cards import inputs, qr_codes
+    from consilium.applications.vaccination.formats.health_cards import inputs, qr_codes
     from consilium.applications.vaccination.workflows import issuing
 
     doses = list({one.certificate: one for one in (_dose(session, file) for file in files)}.values())

@@ -12,7 +12,7 @@ from joserfc.jwk import ECKey
 
 from consilium.applications.vaccination.database import doses, keys
 from consilium.applications.vaccination.database.schema import ATTESTED, CARDS, KEYS, RIDS
-from consilium.applications.vaccination.health_cards import claims, jws, qr_codes
+from consilium.applications.vaccination.formats.health_cards import claims, jws, qr_codes
 from consilium.applications.vaccination.model.dose import CertificateReference, Dose
 from consilium.contracts.api import about_key
 from consilium.database import DatabaseTransaction

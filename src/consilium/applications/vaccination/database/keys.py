@@ -9,7 +9,7 @@ from joserfc.jwk import ECKey
 
 from consilium.applications.vaccination.database.schema import KEYS, RIDS
 from consilium.applications.vaccination.errors import UNKNOWN_KEY
-from consilium.applications.vaccination.health_cards.trust import PublicKey, RevocationList
+from consilium.applications.vaccination.formats.health_cards.trust import PublicKey, RevocationList
 from consilium.database import DatabaseTransaction
 
 

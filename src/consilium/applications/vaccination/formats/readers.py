@@ -11,8 +11,8 @@ from typing import Any, Final
 from consilium.appkit import wall_ms
 from consilium.applications.vaccination.errors import BAD_CARD, BAD_FILE
 from consilium.applications.vaccination.formats import fhir, tables, vxu
+from consilium.applications.vaccination.formats.health_cards.detection import is_health_card
 from consilium.applications.vaccination.formats.tables import FILE_BYTES_MAX, ParsedEntry
-from consilium.applications.vaccination.health_cards.detection import is_health_card
 from consilium.applications.vaccination.model import entry, fields
 from consilium.formats import as_utf8, dates, recognition, strict, terminology
 from consilium.ledger.api import Refused
@@ -60,7 +60,7 @@ def convert(path: Path) -> dict[str, Any] | None:
 
 def _health_cards(raw: bytes) -> dict[str, Any]:
     """Describe health cards, and verify them if the environment names a trust list."""
-    from consilium.applications.vaccination.health_cards import inputs, trust, verification
+    from consilium.applications.vaccination.formats.health_cards import inputs, trust, verification
 
     configured = os.environ.get(trust.PATH_VARIABLE)
     issuers = trust.load(Path(configured)) if configured else None

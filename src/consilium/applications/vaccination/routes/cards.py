@@ -13,7 +13,7 @@ from consilium.appkit import PUBLIC, Context, FhirOperation, Request, Response, 
 from consilium.applications.vaccination.database import keys
 from consilium.applications.vaccination.database.cards import IssuedCard
 from consilium.applications.vaccination.errors import BAD_TRUST_LIST
-from consilium.applications.vaccination.health_cards import inputs, qr_codes, trust, verification
+from consilium.applications.vaccination.formats.health_cards import inputs, qr_codes, trust, verification
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.routes import issue_parameters
 from consilium.applications.vaccination.routes.paths import patient_in_path

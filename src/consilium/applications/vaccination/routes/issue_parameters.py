@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from consilium.appkit import Request, RouteError
 from consilium.applications.vaccination.errors import BAD_REQUEST
-from consilium.applications.vaccination.health_cards import claims, jws
+from consilium.applications.vaccination.formats.health_cards import claims, jws
 from consilium.applications.vaccination.model.entry import Vaccination
 from consilium.formats import dates, fhir_types
 

@@ -13,7 +13,7 @@ from consilium.applications.vaccination import privacy
 from consilium.applications.vaccination.database import cards, doses, keys
 from consilium.applications.vaccination.database.schema import KEYS, SCHEMA
 from consilium.applications.vaccination.formats import fhir
-from consilium.applications.vaccination.health_cards import claims, jws, qr_codes
+from consilium.applications.vaccination.formats.health_cards import claims, jws, qr_codes
 from consilium.applications.vaccination.model.dose import CertificateReference, Dose
 from consilium.applications.vaccination.model.entry import PersonName
 from consilium.applications.vaccination.tests.clinic import CALLED, ada

@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 
 from consilium.applications.vaccination.cli import commands
 from consilium.applications.vaccination.formats import readers
-from consilium.applications.vaccination.health_cards import (
+from consilium.applications.vaccination.formats.health_cards import (
     detection,
     inputs,
     jws,

@@ -17,7 +17,7 @@ import pytest
 import pytest_asyncio
 
 from consilium.applications.vaccination import client
-from consilium.applications.vaccination.health_cards import inputs, jws, qr_codes, trust, verification
+from consilium.applications.vaccination.formats.health_cards import inputs, jws, qr_codes, trust, verification
 from consilium.applications.vaccination.model import certificate
 from consilium.applications.vaccination.tests.card_issuer import ISS, OtherIssuer, claims
 from consilium.applications.vaccination.tests.clinic import CALLED, YEAR_MS, ada

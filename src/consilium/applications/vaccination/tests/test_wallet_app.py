@@ -11,7 +11,7 @@ import pytest
 from consilium.applications.vaccination import client
 from consilium.applications.vaccination.database import doses
 from consilium.applications.vaccination.database.schema import SCHEMA
-from consilium.applications.vaccination.health_cards import inputs, jws, verification
+from consilium.applications.vaccination.formats.health_cards import inputs, jws, verification
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.model.entry import PersonName
 from consilium.applications.vaccination.routes import ROUTES

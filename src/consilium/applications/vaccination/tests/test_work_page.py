@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Page
 
-from consilium.applications.vaccination.health_cards import inputs, jws, verification
+from consilium.applications.vaccination.formats.health_cards import inputs, jws, verification
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

@@ -9,7 +9,7 @@ from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.database import cards
 from consilium.applications.vaccination.database.cards import IssuedCard
 from consilium.applications.vaccination.errors import BAD_ISSUER
-from consilium.applications.vaccination.health_cards import claims, trust
+from consilium.applications.vaccination.formats.health_cards import claims, trust
 from consilium.applications.vaccination.model.dose import Dose
 from consilium.applications.vaccination.workflows import revocation
 from consilium.client import Session

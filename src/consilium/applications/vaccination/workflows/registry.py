@@ -19,7 +19,7 @@ from consilium.applications.vaccination import client, contract
 from consilium.applications.vaccination.database import doses
 from consilium.applications.vaccination.database.cards import IssuedCard
 from consilium.applications.vaccination.errors import UNKNOWN_DOSE
-from consilium.applications.vaccination.health_cards import claims, inputs, qr_codes, trust
+from consilium.applications.vaccination.formats.health_cards import claims, inputs, qr_codes, trust
 from consilium.applications.vaccination.model import certificate, entry, fields
 from consilium.applications.vaccination.model.dose import CertificateReference, Dose, has_same_facts
 from consilium.applications.vaccination.workflows import issuing, revocation

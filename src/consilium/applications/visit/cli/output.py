@@ -19,8 +19,8 @@ from consilium.appkit import (
     zone_of,
 )
 from consilium.applications.visit import contract
+from consilium.applications.visit.client.queries import ListedOffer, NextStep, VisitDetails
 from consilium.applications.visit.model.booking_note import Letter
-from consilium.applications.visit.operations.queries import ListedOffer, NextStep, VisitDetails
 from consilium.formats import money
 from consilium.ledger.api import Refused
 

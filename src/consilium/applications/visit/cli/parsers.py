@@ -19,12 +19,11 @@ from consilium.appkit import (
     wall_ms,
 )
 from consilium.applications.visit import client, contract
-from consilium.applications.visit.client import Fee, ListedOffer, VisitDetails, derive_session_key
+from consilium.applications.visit.client import Fee, ListedOffer, VisitDetails, derive_session_key, queries
 from consilium.applications.visit.contract import MINUTE_MS
 from consilium.applications.visit.errors import NO_SUCH_TIME
 from consilium.applications.visit.model import booking_token
 from consilium.applications.visit.model.booking_token import BookingToken
-from consilium.applications.visit.operations import queries
 from consilium.client import CertifiedState, Session, Wallet, credentials
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import money

@@ -16,7 +16,7 @@ const LOOK_MS = 10_000;
 /** Whoever books meanwhile is seen after so many looks. */
 const LOOKS_FOR_ALL = 6;
 
-/** Letters (staff.py). */
+/** Letters (routes/staff.py). */
 const ASKED_AT_ONCE = 48;
 
 /**

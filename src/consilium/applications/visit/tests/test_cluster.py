@@ -12,7 +12,7 @@ import pytest
 from rich.console import Console
 
 from consilium.appkit.demo_output import Stage, Teller
-from consilium.applications.visit import demo
+from consilium.applications.visit.demo import story as demo
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 

@@ -16,7 +16,7 @@ from consilium.applications.accounts.contract import Part
 from consilium.applications.accounts.model import voucher
 from consilium.applications.claims.cli import parsers as claims
 from consilium.applications.claims.contract import Evidence
-from consilium.applications.claims.store import ClaimsDatabase as ClaimsBook
+from consilium.applications.claims.database.store import ClaimsDatabase as ClaimsBook
 from consilium.applications.claims.tests.town import published
 from consilium.applications.claims.workflows.billing import Billing
 from consilium.applications.claims.workflows.payer import PayerService
@@ -27,7 +27,7 @@ from consilium.applications.prescription.model.document import Limits
 from consilium.applications.prescription.tests.test_client import WRITTEN, given
 from consilium.applications.supply import client as supply
 from consilium.applications.supply.cli import selling
-from consilium.applications.supply.store.database import InventoryDatabase as StockBook
+from consilium.applications.supply.database.store import InventoryDatabase as StockBook
 from consilium.applications.supply.tests.traders import PREFIX, Trader, code
 from consilium.applications.supply.workflows.typed_events import named
 from consilium.applications.visit import client, contract

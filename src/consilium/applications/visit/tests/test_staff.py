@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from consilium.appkit.staff_actions import Desk
-from consilium.applications.visit import client, contract, staff
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.routes import staff
 from consilium.applications.visit.tests.clinic import FEE, LETTER, SLIP, Clinic, clinic
 from consilium.client.operations.identity import carried
 from consilium.ledger import codec

@@ -11,7 +11,7 @@ import type { Claim, ClaimDetail, Eligibility, Line, Members } from "./types.ts"
 const LINES_MAX = 100;
 const TEXT_CHARS_MAX = 180;
 const HINT_CODES_MAX = 8;
-/** The fields that the server validates (desk/claim_form.py). */
+/** The fields that the server validates (routes/desk/claim_form.py). */
 const FIELD_ERROR = /^(number|diagnoses|corrects|lines\[\d+\]\.(code|modifiers|units|charge))$/;
 const USES = ["claim", "standard", "urgent"];
 

@@ -1,4 +1,4 @@
-// The responses of the routes under `desk/` (desk/views.py). Amounts are in minor units.
+// The responses of the routes under `routes/desk/` (routes/desk/views.py). Amounts are in minor units.
 
 export type Side = "provider" | "payer";
 export type Status = "appealed" | "archived" | "denied" | "failed" | "granted" | "open" | "paid" | "pended" | "replaced" | "resent" | "voided";

@@ -1,4 +1,4 @@
-// A patient's messages at one institution (calls.py), and the search for the institutions that have any.
+// A patient's messages at one institution (workflows/calls.py), and the search for the institutions that have any.
 
 import { PatientChannel } from "consilium-web/client/patient-calls.ts";
 import { Refused } from "consilium-web/client/refused.js";

@@ -1,0 +1,144 @@
+"""Read agreements and the state of their payments. Every member can read every agreement."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, Literal
+
+from consilium.appkit import FindEscrow, HeldEscrow, Waits, plugins
+from consilium.applications.agreements import contract
+from consilium.applications.agreements.contract import Escrow, machine
+from consilium.applications.agreements.contract.model import (
+    AGREEMENTS,
+    CHANGED,
+    SIGNED,
+    Agreement,
+    AgreementChanged,
+)
+from consilium.applications.agreements.contract.template import Template
+from consilium.applications.agreements.formats import source
+from consilium.client import CertifiedState, Session, events_of, first_position, in_parts, published_documents
+from consilium.contracts.api import FACTS
+from consilium.ledger.api import EVENT_BYTES_MAX, codec
+
+PaymentStatus = Literal["due", "held", "lapsed", "paid", "returned", "unfunded"]
+RECENT_MAX: Final = 500
+"""The number of recently changed agreements that a list has in addition to the signed ones."""
+
+
+@dataclass(frozen=True, slots=True)
+class View:
+    """An agreement at block time `now_ms`. Unlike `stored`, `current` includes unrecorded timeouts."""
+
+    id: bytes
+    template: Template
+    stored: Agreement
+    current: Agreement
+    now_ms: int
+
+    @property
+    def status(self) -> str:
+        """The current status, or `expired` for a proposal that not all parties signed before its end date."""
+        is_expired = self.current.status == "proposed" and self.now_ms >= self.current.end_ms
+        return "expired" if is_expired else self.current.status
+
+    @property
+    def is_over(self) -> bool:
+        return self.status not in ("active", "proposed")
+
+    @property
+    def escrows(self) -> list[Escrow]:
+        return contract.escrows(self.id, self.template, self.current)
+
+
+@dataclass(frozen=True, slots=True)
+class PaymentView:
+    """A payment's terms, the escrow that still holds money for it, and its status."""
+
+    name: str
+    escrow: Escrow
+    held: HeldEscrow | None
+    status: PaymentStatus
+
+    def is_refundable(self, view: View, caller: bytes) -> bool:
+        """Return whether the escrow has expired, or the caller is its payee and the agreement is over."""
+        is_released = caller == self.escrow.payee and view.is_over
+        return self.held is not None and (is_released or view.now_ms >= self.escrow.until_ms)
+
+
+async def agreement(session: Session, identifier: bytes) -> View:
+    """Read an agreement and its template.
+
+    Args:
+        identifier: The agreement's id.
+
+    Returns:
+        The agreement at the time of the newest block.
+
+    Raises:
+        Refused: `agreements.unknown`, `agreements.no_evaluator`.
+    """
+    source.require_evaluator()
+    stored = await CertifiedState(session.rpc).judge(
+        partial(contract.stored_agreement, identifier=identifier)
+    )
+    template = contract.decode((await published_documents.fetch(session.rpc, stored.template))[1])
+    now_ms = await session.tip_ms()
+    return View(identifier, template, stored, machine.advance(template, stored, now_ms), now_ms)
+
+
+async def agreements(session: Session, party: bytes | None = None) -> list[View]:
+    """List the agreements that an institution has signed, and those that involved it most recently.
+
+    Args:
+        party: The institution's id. The default is the caller.
+
+    Returns:
+        The agreements, most recently changed first.
+    """
+    who, now_ms = party or session.identity, await session.tip_ms()
+    recent: dict[bytes, None] = {}
+    async for item in events_of(session.rpc, [CHANGED.name], who, await first_position(session.rpc)):
+        changed = codec.decode(item.event.data, AgreementChanged, EVENT_BYTES_MAX).agreement
+        recent.pop(changed, None)
+        recent[changed] = None
+        if len(recent) > RECENT_MAX:
+            del recent[next(iter(recent))]
+    signed = await CertifiedState(session.rpc).judge(lambda state: SIGNED.current(state, now_ms, who))
+    ids = list(dict.fromkeys([*reversed(recent), *signed]))
+    # An event appears one block before its state is certified.
+    stored = await session.states(AGREEMENTS, ids) if ids else []
+    certified = [one for one, found in zip(ids, stored, strict=True) if found is not None]
+    return list(await in_parts(certified, partial(agreement, session)))
+
+
+async def payments(session: Session, view: View) -> list[PaymentView]:
+    """Read the state of an agreement's payments.
+
+    Args:
+        view: The result of `agreement`.
+
+    Returns:
+        The payments, in the template's order.
+    """
+    found = []
+    for payment, escrow, recorded in zip(
+        view.template.payments, view.escrows, view.stored.earned, strict=True
+    ):
+        find: FindEscrow = plugins.offered("find_escrow")
+        held = await find(session, escrow.payer, escrow.currency, waits_of(escrow))
+        status: PaymentStatus = "returned" if escrow.payer in view.current.signed else "unfunded"
+        if escrow.earned > recorded or await session.state(
+            FACTS, escrow.fact.code, escrow.payee, escrow.release
+        ):
+            status = "due" if view.now_ms < escrow.until_ms else "lapsed"
+        elif held or escrow.earned:
+            status = "held" if held else "paid"
+        found.append(PaymentView(payment.name, escrow, held, status))
+    return found
+
+
+def waits_of(escrow: Escrow) -> Waits:
+    """Return an escrow's terms for the hooks of the accounts application."""
+    return Waits(escrow.payee, escrow.amount, escrow.fact.name, escrow.subject, escrow.until_ms)

@@ -1,0 +1,1 @@
+"""The files that the agreements application reads and writes."""

@@ -1,0 +1,185 @@
+"""The demo's billing clerk and claims reviewer, and its patients' coverages and claims. All of them are fictional."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import date, timedelta
+from importlib.resources import files
+from typing import Final, Literal, NamedTuple
+
+from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.cli.context import ClaimsContext, opened_with
+from consilium.applications.claims.contract import Use
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownCover
+from consilium.applications.claims.formats.fhir import read_covers
+from consilium.applications.claims.formats.fhir_builders import HL7
+from consilium.applications.claims.formats.fhir_parties import institution_reference
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Cover
+from consilium.applications.claims.routes.desk.claim_form import ClaimForm, FormLine, Header, bill_of
+from consilium.client import published_documents as documents
+from consilium.formats import coded, encode_document as encoded
+
+ROLES: Final = (
+    DemoRole(
+        name="billing-clerk",
+        person="Pat Okafor",
+        site=DemoSite.HOSPITAL,
+        page="claims",
+        staff_roles=("claims.billing-clerk",),
+        title={"en": "Billing clerk", "de": "Abrechnung"},
+        description={
+            "en": "Scan an insurance card, submit a claim, and follow up denials.",
+            "de": "Scannen Sie eine Versichertenkarte, rechnen Sie ab und klären Sie Ablehnungen.",
+        },
+    ),
+    DemoRole(
+        name="claims-reviewer",
+        person="Ingrid Novak",
+        site=DemoSite.INSURER,
+        page="adjudication",
+        staff_roles=("claims.claims-reviewer",),
+        title={"en": "Claims reviewer", "de": "Leistungsprüfung"},
+        description={
+            "en": "Decide claims and prior authorisations, compare suspected duplicates, and pay.",
+            "de": "Entscheiden Sie über Abrechnungen und Anträge, prüfen Sie Doppelabrechnungen und zahlen Sie.",
+        },
+    ),
+)
+
+
+class _Service(NamedTuple):
+    code: str
+    description: str
+    charge: str
+    units: str = "1"
+    modifiers: tuple[str, ...] = ()
+
+
+class _Case(NamedTuple):
+    """A claim of the patient with this index. `stage` says how far it has progressed."""
+
+    patient: int
+    days_ago: int
+    diagnosis: str
+    services: tuple[_Service, ...]
+    stage: Literal["submitted", "decided", "appealed", "paid"]
+    use: Use = "claim"
+
+
+_VISIT: Final = _Service("99213", "Office visit", "150")
+_LONG_VISIT: Final = _Service("99214", "Extended office visit", "210")
+_BLOOD_TEST: Final = _Service("80053", "Blood chemistry", "48")
+_INJECTION: Final = _Service("20610", "Knee injection", "185")
+_PHYSIOTHERAPY: Final = _Service("97110", "Physiotherapy", "420", units="6")
+_APPEAL: Final = "The scan was an emergency: the patient had new weakness in the left leg."
+
+_CASES: Final = (
+    _Case(0, 41, "E11.9", (_VISIT, _BLOOD_TEST), "paid"),
+    _Case(0, 19, "M25.561", (_PHYSIOTHERAPY,), "decided"),
+    _Case(0, -10, "M25.561", (_Service("73721", "MRI of the knee", "1150"),), "submitted", "standard"),
+    _Case(1, 33, "Z00.00", (_Service("99396", "Annual check-up", "240"),), "paid"),
+    _Case(1, 3, "I10", (_LONG_VISIT, _Service("93000", "Electrocardiogram", "65")), "submitted"),
+    _Case(2, 16, "R51.9", (_Service("70551", "MRI of the head", "1320"),), "decided"),
+    _Case(3, 6, "M17.11", (_INJECTION,), "decided"),
+    _Case(3, 6, "M17.11", (_INJECTION._replace(modifiers=("59",)),), "submitted"),
+    _Case(4, 12, "L70.0", (_Service("15788", "Facial peel", "380"),), "decided"),
+    _Case(5, 27, "J06.9", (_VISIT,), "paid"),
+    _Case(5, -1, "G40.909", (_Service("70551", "MRI of the head", "1320"),), "submitted", "urgent"),
+    _Case(6, 22, "M54.50", (_Service("72148", "MRI of the lower back", "1240"),), "appealed"),
+    _Case(7, 2, "J45.909", (_VISIT, _Service("94010", "Lung function test", "72")), "submitted"),
+)
+
+
+async def seed(demo: DemoNetwork) -> None:
+    """Cover the patients, and bring their claims to their stages through the ordinary workflows."""
+    hospital, insurer = DemoSite.HOSPITAL, DemoSite.INSURER
+    async with (
+        ClaimsDatabase(demo.database(hospital)) as own,
+        ClaimsDatabase(demo.database(insurer)) as theirs,
+    ):
+        provider = await opened_with(demo.session(hospital), own)
+        payer = await opened_with(demo.session(insurer), theirs)
+        raw = files(__package__).joinpath("plan.json").read_bytes()
+        plan, _ = await documents.publish(payer.session, raw, "oak-hill-silver", 1, "application/json")
+        paid: set[bytes] = set()
+
+        async def bill_patient(index: int, patient: DemoPatient) -> Card:
+            terms = _coverage(payer.session.identity, patient, index, payer.today)
+            card = await payer.paying.cover(terms, patient.account, plan)
+            known = await provider.billing.take(card.shown)
+            for number, case in enumerate(_CASES):
+                if case.patient == index:
+                    claim = await _advance(provider, payer, known, case, f"RH-{20481 + 7 * number}")
+                    paid.update([claim] if case.stage == "paid" else [])
+            return card
+
+        first, *_ = await asyncio.gather(*(bill_patient(*pair) for pair in enumerate(demo.patients)))
+        await payer.paying.pay_due([one for one in await payer.paying.due() if one.claim.id in paid])
+    parties = {
+        provider.session.identity.hex(): {
+            "npi": "1234567893",
+            "tax_id": "311234567",
+            **_address("12 Mill Road"),
+        },
+        payer.session.identity.hex(): {
+            "payer_id": "77001",
+            "tax_id": "319876543",
+            **_address("1 Oak Hill Drive"),
+        },
+    }
+    for site in (hospital, insurer):
+        await demo.configure(site, {"parties": parties})
+    demo.keep([{"code": first.code, "payer": first.payer.hex()}])
+    name = demo.patients[0].name
+    label = {"en": f"Insurance card of {name}", "de": f"Versichertenkarte von {name}"}
+    demo.show_code("billing-clerk", label, first.shown.code)
+
+
+def _address(street: str) -> dict[str, str]:
+    """Return the contact details that an 835 needs."""
+    return {
+        "street": street,
+        "city": "Dayton",
+        "state": "OH",
+        "postal_code": "454021234",
+        "phone": "9375550100",
+    }
+
+
+def _coverage(payer: bytes, patient: DemoPatient, index: int, today: date) -> Cover:
+    number = f"OH{730_114_200 + 1_373 * index}"
+    person = {"system": parsers.PERSON, "value": patient.account.hex()}
+    coverage = {
+        "resourceType": "Coverage",
+        "identifier": [{"system": "https://oak-hill.example/members", "value": number}],
+        "status": "active",
+        "subscriberId": number,
+        "beneficiary": {"identifier": person, "display": patient.name},
+        "payor": [institution_reference(payer)],
+        "period": {"start": f"{today.year - 1}-01-01", "end": f"{today.year + 1}-12-31"},
+        "class": [
+            {"type": coded(f"{HL7}coverage-class", "plan"), "value": "SILVER", "name": "Oak Hill Silver"}
+        ],
+    }
+    (cover,) = read_covers(encoded(coverage))
+    return cover
+
+
+async def _advance(
+    provider: ClaimsContext, payer: ClaimsContext, known: KnownCover, case: _Case, number: str
+) -> bytes:
+    """Submit a case's claim, decide and appeal it as far as its stage says, and return its id."""
+    day = provider.today - timedelta(days=case.days_ago)
+    lines = tuple(FormLine(day=day, **one._asdict()) for one in case.services)
+    form = ClaimForm(lines=lines, use=case.use, diagnoses=(case.diagnosis,))
+    plan = await provider.billing.plans.on(known.text.plan, day)
+    header = Header(provider.session.identity, number, provider.today)
+    sent = await provider.billing.submit(bill_of(form, header, known, plan))
+    if case.stage != "submitted":
+        received = await payer.paying.read(sent.id)
+        await payer.paying.answer(await payer.paying.decide(received), received)
+    if case.stage == "appealed":
+        await provider.billing.appeal(sent, _APPEAL)
+    return sent.id

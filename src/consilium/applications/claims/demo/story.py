@@ -1,0 +1,143 @@
+"""The `consilium demo claims` demo: two insurers share the cost of a visit, and the patient reads both claims."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from importlib.resources import files
+from typing import Final, NamedTuple
+
+from nacl.utils import random
+
+from consilium.appkit import PATIENT, Stage, Teller, demo_actors
+from consilium.applications.claims.cli import parsers
+from consilium.applications.claims.cli.context import ClaimsContext, opened_with
+from consilium.applications.claims.database.store import ClaimsDatabase, KnownClaim
+from consilium.applications.claims.model import explanations, plans
+from consilium.applications.claims.model.cards import Card
+from consilium.applications.claims.model.documents import Bill
+from consilium.applications.claims.model.totals import in_words
+from consilium.applications.claims.workflows import patient_claims
+from consilium.client import Session, published_documents as documents
+from consilium.ledger.api import Refused
+
+INSTITUTIONS: Final = ("Hill Clinic", "North Health Plan", "South Mutual", "West Hospital")
+CLINIC, NORTH, SOUTH, WEST = range(4)
+PLAN: Final = "employer"
+SERVICE: Final = "VISIT"
+BILLED: Final = "150 USD"
+
+
+async def tell(stage: Stage) -> None:
+    """Run the demo. Each step is printed after it has happened."""
+    teller = stage.teller
+    async with demo_actors.temporary_stores(ClaimsDatabase, WEST) as books:
+        clinic, north, south = (Party(*pair) for pair in zip(stage.sessions[:WEST], books, strict=True))
+        person, today = random(16), datetime.fromtimestamp(stage.sessions[0].clock_ms / 1000, UTC).date()
+
+        teller.heading("Two insurers cover a patient")
+        cards = [await _cover(payer, person, today) for payer in (north, south)]
+        teller.tell(
+            f"{PATIENT}, a fictional patient, has {INSTITUTIONS[NORTH]} as her primary insurer and "
+            f"{INSTITUTIONS[SOUTH]} as her secondary. Both have published their plans. She has a member card "
+            "from each, and shows this code at the clinic:"
+        )
+        teller.row(cards[0].shown.code)
+
+        teller.heading("A visit is billed and adjudicated under the published plan")
+        first = await _send(clinic, await _bill(clinic, cards[0], today))
+        teller.tell(
+            f"{INSTITUTIONS[CLINIC]} bills {INSTITUTIONS[NORTH]} for {BILLED}. Every node sees that there is "
+            "a claim, but none sees the service, the patient or the amount."
+        )
+        first = await _settle(teller, clinic, north, first)
+
+        teller.heading("A service cannot be paid twice")
+        teller.tell(
+            f"The clinic bills the same visit to {INSTITUTIONS[SOUTH]} without mentioning the first payment:"
+        )
+        await stage.refused(_send(clinic, await _bill(clinic, cards[1], today)), "claims")
+        teller.tell("It attaches the first insurer's response and bills the remainder:")
+        known = await (await clinic.office()).billing.take(cards[1].shown)
+        await _settle(
+            teller, clinic, south, await _send(clinic, parsers.next_payer_claim(first, known, today))
+        )
+
+        teller.heading("The patient reads her claims")
+        teller.tell(
+            f"With her cards she can query any node, such as that of {INSTITUTIONS[WEST]}. She needs no "
+            "account there."
+        )
+        for card, payer in zip(cards, INSTITUTIONS[NORTH:WEST], strict=True):
+            await _read(stage, card, payer)
+
+
+class Party(NamedTuple):
+    """An institution's session and its local claims database."""
+
+    session: Session
+    book: ClaimsDatabase
+
+    async def office(self) -> ClaimsContext:
+        """Synchronise the database with the ledger and return the institution's context."""
+        return await opened_with(self.session, self.book)
+
+
+async def _cover(payer: Party, person: bytes, today: date) -> Card:
+    """Publish a plan that applies from the start of the year, and cover the patient under it."""
+    example = json.loads(files(plans).joinpath(f"{PLAN}.json").read_bytes())
+    raw = json.dumps({**example, "from": f"{today.year}-01-01"}).encode()
+    plan, _ = await documents.publish(payer.session, raw, "plan.silver", 1, "application/json")
+    said = parsers.coverage(payer.session.identity, person, PATIENT, today, None)
+    return await (await payer.office()).paying.cover(said, person, plan)
+
+
+async def _bill(clinic: Party, card: Card, today: date) -> Bill:
+    """Build a claim for a visit today by the card's holder."""
+    desk = (await clinic.office()).billing
+    known = await desk.take(card.shown)
+    plan = await desk.plans.on(known.text.plan, today)
+    service = parsers.TypedService(SERVICE, Decimal(1), today, BILLED)
+    return parsers.claim(clinic.session.identity, known, plan, service, today=today)
+
+
+async def _send(clinic: Party, bill: Bill) -> KnownClaim:
+    return await (await clinic.office()).billing.submit(bill)
+
+
+async def _settle(teller: Teller, clinic: Party, payer: Party, sent: KnownClaim) -> KnownClaim:
+    """Have the payer adjudicate the claim under its plan and pay it. Return the clinic's updated copy."""
+    office = await payer.office()
+    claim, desk = await office.book.claim(sent.id), office.paying
+    if claim is None:
+        raise Refused("demo.failed", "the payer did not receive the claim")
+    await desk.answer(await desk.decide(claim), claim)
+    (payment,) = await desk.pay_due(await desk.due())
+    remittance = payment.text.remittance
+    teller.answer(f"It pays {in_words(remittance.total, remittance.currency)}.", True)
+    book = (await clinic.office()).book
+    settled = await book.claim(sent.id)
+    if settled is None or await book.paid(sent.id) != remittance.total:
+        raise Refused("demo.failed", "the clinic did not receive the payment")
+    return settled
+
+
+async def _read(stage: Stage, card: Card, payer: str) -> None:
+    session = stage.sessions[WEST]
+    found = await patient_claims.mine(session, card)
+    if not found or found[0].state.state != "paid":
+        raise Refused("demo.failed", "the patient does not see the paid claim")
+    for one in found:
+        if one.bill is None or one.reply is None:
+            raise Refused("demo.failed", "the claim's private data is not available")
+        said = explanations.explain_claim(
+            one.bill.bill,
+            one.state,
+            one.reply.reply,
+            await session.tip_ms(),
+            provider=INSTITUTIONS[CLINIC],
+            payer=payer,
+        )
+        for paragraph in said[1:]:
+            stage.teller.tell(paragraph)

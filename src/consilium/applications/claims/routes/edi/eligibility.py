@@ -1,0 +1,145 @@
+"""Answer an eligibility inquiry (270) with a 271, from the registered card and the published plan."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from typing import Final
+
+from msgspec.structs import replace
+
+from consilium.applications.claims.database.store import KnownCover
+from consilium.applications.claims.formats import x12
+from consilium.applications.claims.model.adjudication import Plan
+from consilium.applications.claims.model.documents import Bill, Line
+from consilium.applications.claims.routes.edi import values
+from consilium.applications.claims.routes.edi.exchange import Exchange
+from consilium.applications.claims.workflows import eligibility
+from consilium.applications.claims.workflows.billing import used_on
+from consilium.applications.claims.workflows.members import Member, OtherPerson, card_on
+from consilium.ledger.api import Refused
+
+Path = tuple[x12.EligibilityLevel, ...]
+
+WHOLE_PLAN: Final = ("30",)
+_ESTIMATE: Final = x12.Message("The remaining amount counts only the claims of this provider.")
+_BY_PROCEDURE: Final = x12.Message("The plan lists its benefits by procedure code. Ask with EQ02.")
+
+
+async def answer_eligibility(exchange: Exchange, request: x12.Eligibility, now: datetime) -> x12.Eligibility:
+    """Answer for each subscriber or dependent. A member whose card is not registered gets an AAA segment."""
+    members = {path: member for path in x12.walk(request.levels) if (member := _patient(path))}
+    cards = await exchange.cards(list(members.values()))
+    answers: dict[Path, x12.EligibilityLevel] = {}
+    for path, member in members.items():
+        found, level = cards[member], _echo(path[-1])
+        if isinstance(found, Refused):
+            rejections = (member_rejection(found, is_dependent=member.is_dependent),)
+            answers[path] = replace(level, party=replace(level.party, rejections=rejections))
+        else:
+            exchange.disclosed.add(found[0].text.person)
+            answers[path] = replace(level, benefits=await _benefits(exchange, path[-1], found))
+    levels = x12.rewrite(request.levels, lambda path: answers.get(path) or _echo(path[-1]))
+    return x12.Eligibility(header=x12.Header.of("271", request.header.reference, now), levels=levels)
+
+
+def member_rejection(error: Refused, *, is_dependent: bool) -> x12.Rejection:
+    """Return the AAA segment for a member who cannot be used, as a 271 and a 278 have it.
+
+    75 is an unknown subscriber, 73 a wrong subscriber name, and 67 an unknown patient.
+    """
+    return x12.Rejection("N", "67" if is_dependent else "73" if isinstance(error, OtherPerson) else "75", "C")
+
+
+def _patient(path: Path) -> Member | None:
+    """Return the patient that a level asks about. A subscriber who only introduces a dependent is none."""
+    level, subscriber = path[-1], x12.level_in(path, "22")
+    if subscriber is None or (level.children and not level.inquiries):
+        return None
+    return values.member_of(subscriber.party, None if level is subscriber else level.party, path[0].party)
+
+
+def _echo(level: x12.EligibilityLevel) -> x12.EligibilityLevel:
+    return replace(level, inquiries=(), traces=tuple(replace(one, type="2") for one in level.traces))
+
+
+async def _benefits(
+    exchange: Exchange, level: x12.EligibilityLevel, cards: Sequence[KnownCover]
+) -> tuple[x12.Benefit, ...]:
+    office = exchange.office
+    period = x12.find(
+        (*level.party.dates, *(day for one in level.inquiries for day in one.dates)), "291", "472"
+    )
+    day = (period and period.start) or office.today
+    card = card_on(cards, day)
+    procedures = [one.procedure for one in level.inquiries if len(one.procedure) > 1]
+    plan = await office.billing.plans.on(card.text.plan, day)
+    before = await used_on(office.session, office.book, card.view.look)
+    question = eligibility.Question(
+        asked=_asked(procedures, day), first_day=day, last_day=period.end if period else None
+    )
+    found = eligibility.judge(
+        question, card.text.cover, plan, before, time_ms=office.session.clock_ms, zone=UTC
+    )
+    cover = card.text.cover
+    dates = [
+        x12.Period.of(code, one) for code, one in (("346", cover.first_day), ("347", cover.last_day)) if one
+    ]
+    name = "" if plan is None else values.plain_text(plan.name, 50)
+    status = x12.Benefit(
+        code="1" if found.in_force else "6", services=WHOLE_PLAN, plan=name, dates=tuple(dates)
+    )
+    if not found.in_force or plan is None:
+        return (status,)
+    benefits = [status, *_limit("C", found.deductible, plan), *_limit("G", found.most, plan)]
+    for procedure, offer in zip(procedures, found.services, strict=True):
+        benefits += _procedure(procedure, offer, plan)
+    types = {one: None for inquiry in level.inquiries for one in inquiry.services if one not in WHOLE_PLAN}
+    if types:
+        benefits.append(x12.Benefit(code="U", services=tuple(types), messages=(_BY_PROCEDURE,)))
+    return tuple(benefits)
+
+
+def _asked(procedures: Sequence[tuple[str, ...]], day: date) -> Bill:
+    lines = tuple(
+        Line(number=number, service=(f"{values.code_system(*one[:2])}|{one[1]}",), net=0)
+        for number, one in enumerate(procedures, 1)
+    )
+    return Bill(
+        document=b"",
+        names=(),
+        numbers=(),
+        use="standard",
+        patient=(),
+        provider=(),
+        payer=(),
+        written=day,
+        currency="",
+        lines=lines,
+        total=0,
+        insurance=(),
+    )
+
+
+def _limit(code: str, limit: eligibility.Limit | None, plan: Plan) -> Iterator[x12.Benefit]:
+    """Yield a yearly limit, and what remains of it."""
+    if limit is not None:
+        year = "23" if plan.year_begins == "01-01" else "22"
+        whole = x12.Benefit(code=code, coverage_level="IND", services=WHOLE_PLAN, period=year)
+        left = values.major(limit.whole - limit.used, plan.currency)
+        yield replace(whole, amount=values.major(limit.whole, plan.currency))
+        yield replace(whole, period="29", amount=left, messages=(_ESTIMATE,))
+
+
+def _procedure(procedure: tuple[str, ...], offer: eligibility.Offer, plan: Plan) -> Iterator[x12.Benefit]:
+    """Yield whether a procedure is covered, its coinsurance and its copayment."""
+    place = plan.entry_for(offer.service)
+    if not offer.covered or place is None:
+        yield x12.Benefit(code="I", procedure=procedure)
+        return
+    entry = plan.services[place]
+    yield x12.Benefit(code="1", procedure=procedure, needs_authorisation="Y" if offer.authorisation else "N")
+    yield x12.Benefit(code="A", procedure=procedure, share=(100 - Decimal(entry.pays_percent)) / 100)
+    if copay := entry.copay_per_unit + entry.copay_per_line:
+        yield x12.Benefit(code="B", procedure=procedure, amount=values.major(copay, plan.currency))

@@ -1,0 +1,246 @@
+"""Submit the requests of a 278 as prior authorisations, and answer with their current decisions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import date, datetime
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from consilium.applications.claims.cli.tables import ClaimStatus
+from consilium.applications.claims.database.store import KnownClaim, KnownCover, QueuedClaim
+from consilium.applications.claims.errors import NOT_BILLABLE
+from consilium.applications.claims.formats import x12
+from consilium.applications.claims.formats.fhir import read_bills
+from consilium.applications.claims.formats.fhir_builders import HL7
+from consilium.applications.claims.model import reasons
+from consilium.applications.claims.model.documents import Decided, Names, Reply
+from consilium.applications.claims.model.explanations import explained
+from consilium.applications.claims.routes.edi import claim_documents as documents, values
+from consilium.applications.claims.routes.edi.claims_in import IMMEDIATE_MAX, Action, enqueue, submit_now
+from consilium.applications.claims.routes.edi.eligibility import member_rejection
+from consilium.applications.claims.routes.edi.exchange import Exchange
+from consilium.applications.claims.workflows import intake
+from consilium.applications.claims.workflows.members import Member, card_on
+from consilium.formats import Json, coded, encode_document as encoded, lean, strict
+from consilium.ledger.api import Refused, refused_by_others
+
+if TYPE_CHECKING:
+    from consilium.applications.claims.database.tables import ClaimsTables
+
+Path = tuple[x12.ReviewLevel, ...]
+Result = ClaimStatus | Refused | None
+"""An event's authorisation, or why it was rejected, or None if it is still in the queue."""
+
+_ACTIONS: Final[dict[str, Action]] = {
+    "": "new",
+    "I": "new",
+    "R": "new",
+    "4": "new",
+    "S": "replace",
+    "3": "void",
+}
+"""The meaning of each certification type (UM02) that is supported."""
+_DATES: Final = ("472", "AAH", "435")
+_PENDING: Final = x12.Decision(action="A4", reasons=("0W",))
+_DENIALS: Final = {reasons.NOT_COVERED.name: "0M", reasons.USED_UP.name: "0L", reasons.TOO_SOON.name: "0L"}
+_ERRORS: Final = {"claims.not_covered": "57", "claims.unknown_claim": "AA", "claims.replaced_before": "AA"}
+"""AAA03 for an error: 57 is an invalid date of service, AA an unknown authorisation, and the default 33 any other."""
+
+
+async def answer_review(
+    exchange: Exchange, request: x12.Review, now: datetime, *, is_test: bool
+) -> x12.Review:
+    """Submit each patient event unless it was submitted before, and report its status."""
+    events = {path: _member(path) for path in x12.walk(request.levels) if path[-1].level == "EV"}
+    cards = await exchange.cards(list(events.values()))
+    changed: dict[Path, x12.ReviewLevel] = {}
+    queued: dict[Path, QueuedClaim] = {}
+    for path, member in events.items():
+        found = cards[member]
+        if isinstance(found, Refused):
+            changed[path[:-1]] = _with_rejection(
+                path[-2], member_rejection(found, is_dependent=member.is_dependent)
+            )
+            continue
+        try:
+            queued[path] = _queued(request.header, path, member, found, is_test=is_test)
+            exchange.disclosed.add(found[0].text.person)
+        except Refused as refusal:
+            changed |= _answers(path, refusal)
+    for path, result in zip(queued, await _submit(exchange, list(queued.values())), strict=True):
+        changed |= _answers(path, result)
+    levels = x12.rewrite(request.levels, lambda path: _echo(changed.get(path, path[-1])))
+    return x12.Review(header=x12.Header.of("278 response", request.header.reference, now), levels=levels)
+
+
+# --- requests ---------------------------------------------------------------------------------------------------------
+
+
+def _party(path: Path, level: str) -> x12.Party | None:
+    found = x12.level_in(path, level)
+    return found.parties[0] if found and found.parties else None
+
+
+def _member(path: Path) -> Member:
+    return values.member_of(
+        _party(path, "22") or x12.Party(role="IL"), _party(path, "23"), _party(path, "20")
+    )
+
+
+def _queued(
+    header: x12.Header, path: Path, member: Member, cards: Sequence[KnownCover], *, is_test: bool
+) -> QueuedClaim:
+    """Convert a patient event to a queue entry. Raises Refused `claims.*`, `money.*`."""
+    event = path[-1]
+    asked = event.request or x12.Request(category="")
+    action = "void" if header.purpose == "01" else _ACTIONS.get(asked.certification)
+    if action is None:
+        raise NOT_BILLABLE(f"UM02: the certification type {asked.certification} is not supported")
+    source = msgspec.json.encode([*(replace(one, children=()) for one in path[:-1]), event, action])
+    control = documents.control_of(source)
+    number = event.traces[0].number if event.traces else header.reference or control
+    period = x12.find((*event.dates, *(day for one in event.children for day in one.dates)), *_DATES)
+    card = card_on(cards, header.day if period is None else period.start)
+    document = _document(path, source, number, card, header.day)
+    with strict.collect():
+        read_bills(document)
+    if is_test:
+        raise NOT_BILLABLE("ISA15: the request passed the checks, but test data is not sent to the payer")
+    earlier = x12.reference(event.references, "BB") or x12.reference(event.references, "NT")
+    return QueuedClaim(control, card.view.look, number, member.name, action, earlier, document)
+
+
+def _document(path: Path, source: bytes, number: str, card: KnownCover, created: date) -> bytes:
+    event, patient = path[-1], _party(path, "23") or _party(path, "22")
+    asked = event.request or x12.Request(category="")
+    resource = {
+        **documents.common_elements(number, documents.control_of(source), patient, created),
+        "type": coded(f"{HL7}claim-type", "institutional" if asked.category == "AR" else "professional"),
+        "use": "preauthorization",
+        "priority": coded(f"{HL7}processpriority", "stat" if asked.urgency in ("03", "U") else "normal"),
+        "insurer": documents.payer_reference(_party(path, "20")),
+        "provider": documents.provider_reference(_party(path, "21")),
+        "supportingInfo": [documents.attachment("278", source)],
+        "diagnosis": documents.diagnoses(event.codes),
+        "insurance": [documents.insurance(card, ())],
+        "item": [_item(at, one, event) for at, one in enumerate(event.children or (event,), 1)],
+    }
+    return encoded(lean(resource))
+
+
+def _item(sequence: int, level: x12.ReviewLevel, event: x12.ReviewLevel) -> Json:
+    """Build the item for a service, or for an event that names only a type of service."""
+    period = x12.find((*level.dates, *event.dates), *_DATES)
+    item: Json = {"sequence": sequence, **documents.service_dates(period)}
+    service = level.service
+    if service is not None:
+        item |= documents.service_elements(service, period, "USD")
+    if service is None or not (service.code or service.revenue_code):
+        types = [one.request.service for one in (level, event) if one.request and one.request.service]
+        if not types:
+            raise NOT_BILLABLE("UM03: the request names neither a procedure nor a type of service")
+        item["productOrService"] = coded(values.SERVICE_TYPES, types[0])
+    if not item.get("quantity") and level.delivery is not None:
+        item["quantity"] = {"value": level.delivery.quantity}
+    return item
+
+
+async def _submit(exchange: Exchange, claims: Sequence[QueuedClaim]) -> list[Result]:
+    office, own = exchange.office, exchange.office.session.identity
+
+    def on_ledger(tables: ClaimsTables, claim: QueuedClaim) -> KnownClaim | None:
+        if claim.action != "void":
+            return intake.submitted(tables, claim.control, own)
+        looks, named = (
+            tables.looks_of(claim.look),
+            intake.claims_numbered(tables, claim.earlier or claim.number),
+        )
+        return next((one for one in named if one.look in looks and one.text.bill.use != "claim"), None)
+
+    new = await office.book.query(
+        lambda tables: [one for one in claims if intake.submitted(tables, one.control, own) is None]
+    )
+    await enqueue(exchange, new)
+    looks = [one.look for one in new] if len(new) <= IMMEDIATE_MAX else []
+    left = await submit_now(exchange, looks, [one.control for one in new])
+    known = await office.book.query(lambda tables: [on_ledger(tables, one) for one in claims])
+    seen = {one.claim.id: one for one in await office.seen([one.id for one in known if one])}
+    results: list[Result] = []
+    for claim, found in zip(claims, known, strict=True):
+        if (entry := left.get(claim.control)) is not None:
+            results.append(None if entry.error is None else refused_by_others(*entry.error))
+        else:
+            results.append(None if found is None else seen.get(found.id))
+    return results
+
+
+# --- responses --------------------------------------------------------------------------------------------------------
+
+
+def _echo(level: x12.ReviewLevel) -> x12.ReviewLevel:
+    return replace(level, traces=tuple(replace(one, type="2") for one in level.traces))
+
+
+def _with_rejection(level: x12.ReviewLevel, rejection: x12.Rejection) -> x12.ReviewLevel:
+    return replace(level, parties=tuple(replace(one, rejections=(rejection,)) for one in level.parties))
+
+
+def _answers(path: Path, result: Result) -> dict[Path, x12.ReviewLevel]:
+    """Return the response's levels for an event and its services."""
+    event = replace(path[-1], messages=())
+    if isinstance(result, Refused):
+        rejection = x12.Rejection("N", _ERRORS.get(result.code, "33"), "C")
+        return {path: replace(event, rejections=(rejection,), messages=_messages([result.words]))}
+    if result is None:
+        return {path: replace(event, decision=_PENDING)}
+    claim, state = result
+    event = replace(event, references=(x12.Reference("NT", claim.id.hex()),))
+    if state is not None and state.state in ("replaced", "resent", "voided"):
+        return {path: replace(event, decision=x12.Decision(action="C"))}
+    if claim.reply is None or result.waits:
+        return {path: replace(event, decision=_PENDING)}
+    reply = claim.reply.reply
+    number, lines = reply.number or claim.id.hex(), {one.number: one for one in reply.lines}
+    why = (*reply.reasons, *(reason for one in reply.lines if one.denied for reason in one.reasons))
+    if reply.outcome != "granted":
+        return {path: replace(event, decision=_denial(why), messages=_messages(map(explained, why)))}
+    is_partial = any(one.denied for one in reply.lines)
+    is_modified = any(one.units is not None for one in reply.lines)
+    action = "A2" if is_partial else "A6" if is_modified else "A1"
+    event = event if event.children else _approved(event, lines.get(1), reply, number)
+    found = {path: replace(event, decision=x12.Decision(action=action, number=number), references=())}
+    for at, service in enumerate(path[-1].children, 1):
+        found[(*path, service)] = _approved(service, lines.get(at), reply, number)
+    return found
+
+
+def _approved(level: x12.ReviewLevel, line: Decided | None, reply: Reply, number: str) -> x12.ReviewLevel:
+    """Add the decision on one service of an approved request, with its units and its period of validity."""
+    line = line or Decided(number=0)
+    if line.denied:
+        return replace(
+            level, decision=_denial(line.reasons), messages=_messages(map(explained, line.reasons))
+        )
+    if line.units is not None and level.service is not None:
+        level = replace(
+            level, service=replace(level.service, units=line.units, unit=level.service.unit or "UN")
+        )
+    if line.units is not None and (level.delivery is not None or level.service is None):
+        delivery = level.delivery or x12.Delivery(quantity_type="FL")
+        level = replace(level, delivery=replace(delivery, quantity=line.units))
+    first, last = line.first_day or reply.first_day, line.last_day or reply.last_day
+    dates = [x12.Period.of(code, day) for code, day in (("036", last), ("007", first)) if day is not None]
+    decision = x12.Decision(action="A1" if line.units is None else "A6", number=line.authorisation or number)
+    return replace(level, decision=decision, dates=(*level.dates, *dates))
+
+
+def _denial(why: Names) -> x12.Decision:
+    return x12.Decision(action="A3", reasons=(next((_DENIALS[one] for one in why if one in _DENIALS), "0C"),))
+
+
+def _messages(texts: Iterable[str]) -> tuple[x12.Message, ...]:
+    text = values.plain_text(" ".join(dict.fromkeys(texts)))
+    return (x12.Message(text),) if text else ()

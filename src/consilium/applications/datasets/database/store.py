@@ -1,0 +1,137 @@
+"""The tables of unpaid sales and of vouchers. A payout deletes the record of who was in which order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+import sqlalchemy as sa
+
+from consilium.applications.datasets.model.payouts import Payment, Sale
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+from consilium.ledger.api import Refused
+
+SCHEMA: Final = StoreSchema("datasets")
+SALES: Final = SCHEMA.table(
+    "sales",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the order's id
+    sa.Column("sale", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+MEMBERS: Final = SCHEMA.table(
+    "members",
+    sa.Column("sale", sa.LargeBinary, primary_key=True),
+    patient_column(primary_key=True),
+    sa.Column("member", sa.LargeBinary, nullable=False),  # the patient's id and the order's id
+    journaled=True,
+)
+PAYMENTS: Final = SCHEMA.table(
+    "payments",
+    sa.Column("key", sa.LargeBinary, primary_key=True),  # a keyed hash of the voucher's code
+    patient_column(),
+    sa.Column("is_funded", sa.Boolean, nullable=False, index=True),
+    sa.Column("payment", sa.LargeBinary, nullable=False),
+    journaled=True,
+)
+
+
+def add_members(transaction: DatabaseTransaction, order: bytes, patients: Iterable[bytes]) -> None:
+    """Record the patients of a delivery. This is idempotent."""
+    key, rows = _sale_key(transaction, order), []
+    transaction.insert_new(SALES, {"key": key, "sale": transaction.pack(None, Sale(order))})
+    for patient in patients:
+        ref = transaction.database.patient_ref(patient)
+        rows.append({"sale": key, "patient": ref, "member": transaction.pack(ref, (patient, order))})
+    transaction.insert_new(MEMBERS, rows)
+
+
+def sales(transaction: DatabaseTransaction) -> list[Sale]:
+    """Return the unpaid sales."""
+    return [transaction.unpack(row.sale, Sale) for page in transaction.pages(SALES) for row in page]
+
+
+def members_of(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> dict[bytes, set[bytes]]:
+    """Return the patients of each order."""
+    return {
+        order: {
+            transaction.unpack(row.member, tuple[bytes, bytes])[0]
+            for page in transaction.pages(MEMBERS, MEMBERS.c.sale == _sale_key(transaction, order))
+            for row in page
+        }
+        for order in orders
+    }
+
+
+def orders_of(transaction: DatabaseTransaction, patient: bytes) -> list[bytes]:
+    """Return the unpaid orders that contain a patient's data."""
+    rows = transaction.rows_of(MEMBERS, patient)
+    return [transaction.unpack(row.member, tuple[bytes, bytes])[1] for row in rows]
+
+
+def mark_collected(transaction: DatabaseTransaction, order: bytes, time_ms: int) -> bool:
+    """Reserve an order's share for a payout. Return False if no delivery of the order was recorded."""
+    update = SALES.update().where(SALES.c.key == _sale_key(transaction, order))
+    return bool(
+        transaction.execute(update.values(sale=transaction.pack(None, Sale(order, time_ms)))).rowcount
+    )
+
+
+def require_unreserved(transaction: DatabaseTransaction, orders: Sequence[bytes]) -> None:
+    """Raise Refused `cli.bad_value` if an order's share is reserved for a payout, because codes would pay it twice."""
+    for sale in sales(transaction):
+        if sale.order in orders and sale.collected_ms is not None:
+            raise Refused(
+                "cli.bad_value",
+                f"the share of order {sale.order.hex()} is reserved for the portal: leave out --vouchers",
+            )
+
+
+def forget(transaction: DatabaseTransaction, orders: Iterable[bytes]) -> None:
+    """Delete sales and their lists of patients."""
+    for order in orders:
+        key = _sale_key(transaction, order)
+        transaction.execute(MEMBERS.delete().where(MEMBERS.c.sale == key))
+        transaction.execute(SALES.delete().where(SALES.c.key == key))
+
+
+def settle(
+    transaction: DatabaseTransaction, orders: Sequence[bytes], payments: Mapping[bytes, Payment]
+) -> None:
+    """Replace sales with unfunded payments by patient, unless a concurrent payout has already taken one of them."""
+    if not {one.order for one in sales(transaction)}.issuperset(orders):
+        return
+    forget(transaction, orders)
+    rows = []
+    for patient, payment in payments.items():
+        ref, key = transaction.database.patient_ref(patient), _payment_key(transaction, payment)
+        rows.append(
+            {"key": key, "patient": ref, "is_funded": False, "payment": transaction.pack(ref, payment)}
+        )
+    transaction.insert(PAYMENTS, rows)
+
+
+def unfunded(transaction: DatabaseTransaction, limit: int) -> list[Payment]:
+    """Return payments whose vouchers may not be on the ledger yet, in an order that is unrelated to their patients."""
+    query = PAYMENTS.select().where(~PAYMENTS.c.is_funded).order_by(PAYMENTS.c.key).limit(limit)
+    return [transaction.unpack(row.payment, Payment) for row in transaction.execute(query).all()]
+
+
+def mark_funded(transaction: DatabaseTransaction, payments: Iterable[Payment]) -> None:
+    """Let the patients see these vouchers."""
+    keys = [_payment_key(transaction, one) for one in payments]
+    transaction.execute(PAYMENTS.update().where(PAYMENTS.c.key.in_(keys)).values(is_funded=True))
+
+
+def payments_of(transaction: DatabaseTransaction, patient: bytes) -> list[tuple[Payment, bool]]:
+    """Return a patient's payments, newest first, and whether each is funded."""
+    rows = transaction.rows_of(PAYMENTS, patient)
+    found = [(transaction.unpack(row.payment, Payment), bool(row.is_funded)) for row in rows]
+    return sorted(found, key=lambda one: -one[0].paid_ms)
+
+
+def _sale_key(transaction: DatabaseTransaction, order: bytes) -> bytes:
+    return transaction.database.lookup("datasets.sale", order.hex())
+
+
+def _payment_key(transaction: DatabaseTransaction, payment: Payment) -> bytes:
+    return transaction.database.lookup("datasets.payment", payment.code)

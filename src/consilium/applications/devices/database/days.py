@@ -1,0 +1,230 @@
+"""Query a patient's stored readings and gaps, and schedule daily records.
+
+Each completed day becomes one record in the chart, and late readings produce a new version. The delay doubles with
+each version, so a device that sends old readings for weeks does not create a version every hour.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import date, datetime, time, timedelta
+from enum import IntFlag
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from zoneinfo import ZoneInfo
+
+from consilium.applications.devices.database.owner import owner_of
+from consilium.applications.devices.database.reading_rows import details_of
+from consilium.applications.devices.database.sql import sa, tables
+from consilium.applications.devices.model.acceptance import UNCOUNTED
+from consilium.applications.devices.model.readings import Reading
+from consilium.applications.devices.model.timestamps import HOUR_MS, at
+from consilium.formats import day_of
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction, PatientRef
+
+OVER_AFTER_MS: Final = HOUR_MS
+"""How long to wait after the end of a day before recording it. Most late readings arrive in this time."""
+CORRECTED_AFTER_MS: Final = 6 * HOUR_MS
+"""The delay before a daily record's second version. It doubles for each further version."""
+DOUBLED_MAX: Final = 8
+DAYS_PER_QUERY: Final = 500
+
+
+class ReadingFlag(IntFlag):
+    """Flags that qualify a stored reading."""
+
+    LATE = 1
+    OUT_OF_ORDER = 2
+    UNTIMED = 4
+    """The measurement time is unknown, so the arrival time is used."""
+    CONTRADICTS = 8
+    """An earlier reading with the same number has a different value, and that one counts."""
+
+
+class Day(NamedTuple):
+    """One patient's day in one sensitivity category (`contracts.kernel.classes`). `number` is `date.toordinal`."""
+
+    person: PatientRef
+    number: int
+    sensitivity: int
+
+
+class DayDetails(NamedTuple):
+    """The encrypted part of a day's row. `record` is the id of its latest record."""
+
+    sensitivity: int
+    record: bytes | None
+
+
+class StoredReading(NamedTuple):
+    """A stored reading. `times` is how often it was received, and `moved_ms` is its time correction."""
+
+    device: int
+    run: int
+    number: int
+    moment_ms: int
+    marks: ReadingFlag
+    moved_ms: int
+    times: int
+    reading: Reading
+
+    @property
+    def counts(self) -> bool:
+        """Whether the reading is included in counts, means and trends."""
+        return self.reading.counts and ReadingFlag.CONTRADICTS not in self.marks
+
+
+class Gap(NamedTuple):
+    """A range of sequence numbers that never arrived, and the times of the readings on either side."""
+
+    device: int
+    run: int
+    first: int
+    last: int
+    since_ms: int
+    until_ms: int
+
+    @property
+    def missing(self) -> int:
+        """The number of missing readings."""
+        return self.last - self.first + 1
+
+
+class Days:
+    """Converts between times and day numbers in one time zone, caching the most recently used day."""
+
+    def __init__(self, zone: str) -> None:
+        self.zone = ZoneInfo(zone)
+        self._first_ms = self._end_ms = self._number = 0
+
+    @classmethod
+    def of(cls, transaction: DatabaseTransaction) -> Days:
+        """Create a converter for the database's time zone."""
+        owner = owner_of(transaction)
+        return cls("UTC" if owner is None else owner.zone)
+
+    def number(self, moment_ms: int) -> int:
+        """Return the ordinal of the day that contains this time."""
+        if not self._first_ms <= moment_ms < self._end_ms:
+            self._number = day_of(moment_ms, self.zone).toordinal()
+            self._first_ms, self._end_ms = self.bounds(self._number)
+        return self._number
+
+    def bounds(self, number: int) -> tuple[int, int]:
+        """Return the start and end of a day in Unix milliseconds."""
+        first = datetime.combine(date.fromordinal(number), time())
+        return at(first, self.zone), at(first + timedelta(days=1), self.zone)
+
+
+def day_row(
+    transaction: DatabaseTransaction, day: Day, due_ms: int | None, record: bytes | None = None
+) -> dict[str, Any]:
+    """Return the row of a new day."""
+    details = transaction.pack(day.person, DayDetails(day.sensitivity, record))
+    key = {"patient": day.person, "day": day.number, "category": _category(transaction, day)}
+    return {**key, "due_ms": due_ms, "version": 0, "details": details}
+
+
+def is_day(transaction: DatabaseTransaction, day: Day) -> sa.ColumnElement[bool]:
+    """Return the condition that selects a day's row."""
+    c = tables.DAYS.c
+    return sa.and_(c.patient == day.person, c.day == day.number, c.category == _category(transaction, day))
+
+
+def _category(transaction: DatabaseTransaction, day: Day) -> bytes:
+    return transaction.database.lookup("devices.category", day.person, day.sensitivity)
+
+
+def mark_days(transaction: DatabaseTransaction, days: Mapping[Day, int], zone: Days) -> None:
+    """Schedule these days to be recorded once they are over. `days` maps each to the arrival time of its new data."""
+    c, by_number = tables.DAYS.c, defaultdict(list)
+    for day in days:
+        by_number[day.number].append(day)
+    for number, listed in by_number.items():
+        over_ms = zone.bounds(number)[1] + OVER_AFTER_MS
+        for start in range(0, len(listed), DAYS_PER_QUERY):
+            part = listed[start : start + DAYS_PER_QUERY]
+            query = sa.select(c.category, c.due_ms, c.version).where(
+                c.patient.in_([day.person for day in part]), c.day == number
+            )
+            known, new = {row.category: row for row in transaction.execute(query)}, []
+            for day in part:
+                if (row := known.get(_category(transaction, day))) is None:
+                    new.append(day_row(transaction, day, over_ms))
+                elif row.due_ms is None:
+                    delay_ms = CORRECTED_AFTER_MS << min(max(row.version, 1) - 1, DOUBLED_MAX)
+                    schedule(transaction, day, max(over_ms, days[day] + delay_ms))
+            transaction.insert(tables.DAYS, new)
+
+
+def mark_for_the_night(transaction: DatabaseTransaction, day: Day, time_ms: int, zone: Days) -> None:
+    """Schedule a day to be recorded again in the same nightly batch as the day that contains `time_ms`."""
+    due_ms = zone.bounds(zone.number(time_ms))[1] + OVER_AFTER_MS
+    if not transaction.insert_new(tables.DAYS, day_row(transaction, day, due_ms)):
+        schedule(transaction, day, due_ms)
+
+
+def schedule(transaction: DatabaseTransaction, day: Day, due_ms: int) -> None:
+    """Make an existing day due at a time, unless it is already scheduled."""
+    unscheduled = tables.DAYS.update().where(is_day(transaction, day), tables.DAYS.c.due_ms.is_(None))
+    transaction.execute(unscheduled, {"due_ms": due_ms})
+
+
+def readings(
+    transaction: DatabaseTransaction,
+    person: PatientRef,
+    since_ms: int,
+    until_ms: int,
+    sensitivity: int | None = None,
+) -> list[StoredReading]:
+    """Return a patient's readings from `since_ms` to before `until_ms`, in time order."""
+    c, found = tables.READINGS.c, []
+    query = tables.READINGS.select().where(
+        c.patient == person,
+        c.code.is_(None),
+        c.moment_ms >= since_ms,
+        c.moment_ms < until_ms,
+    )
+    for row in transaction.execute(query.order_by(c.moment_ms, c.nth)):
+        details = details_of(transaction, row)
+        if sensitivity in (None, details.sensitivity):
+            position = (row.device, row.run, details.number, row.moment_ms)
+            marks, moved_ms = ReadingFlag(row.marks), details.moved_ms or 0
+            found.append(StoredReading(*position, marks, moved_ms, row.times, details.reading))
+    return sorted(found, key=lambda one: (one.moment_ms, one.run, one.number))
+
+
+def gaps(transaction: DatabaseTransaction, kept: Sequence[StoredReading]) -> list[Gap]:
+    """Return the missing sequence numbers between, and immediately before, these readings of one patient."""
+    runs: dict[tuple[int, int], list[int]] = defaultdict(list)
+    for one in kept:
+        if one.run != UNCOUNTED:
+            runs[one.device, one.run].append(one.number)
+    c, found = tables.READINGS.c, []
+    for (device, run), numbers in runs.items():
+        first, last = _before(transaction, device, run, min(numbers)), max(numbers)
+        query = sa.select(c.number, c.moment_ms).where(
+            c.device == device, c.run == run, c.number.between(first, last)
+        )
+        times = {row.number: row.moment_ms for row in transaction.execute(query.order_by(c.number, c.nth))}
+        for (number, since_ms), (following, until_ms) in pairwise(times.items()):
+            if following > number + 1:
+                found.append(Gap(device, run, number + 1, following - 1, since_ms, until_ms))
+    return found
+
+
+def _before(transaction: DatabaseTransaction, device: int, run: int, number: int) -> int:
+    """Return the previous stored number if it belongs to the same patient, otherwise `number`."""
+    c = tables.READINGS.c
+    in_run = (c.device == device, c.run == run)
+    previous = transaction.execute(
+        sa.select(sa.func.max(c.number)).where(*in_run, c.number < number)
+    ).scalar()
+    if previous is None:
+        return number
+    query = sa.select(c.patient).where(*in_run, c.number.in_((previous, number)), c.nth == 0)
+    patients = transaction.execute(query).scalars().all()
+    return previous if patients[1:] and patients[0] == patients[1] else number

@@ -1,0 +1,46 @@
+"""Remember the accounts that the ledger has erased although this database still has their rows.
+
+A legal hold keeps a patient's old readings, and an erasure does not reach a separate database. The gateway must not
+store new readings in either case, even if it later loses its connection to the network.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, person_of
+from consilium.applications.devices.database.device_names import senders_of
+from consilium.applications.devices.database.sql import sa, tables
+from consilium.applications.devices.model.readings import Names
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction, PatientRef
+
+
+def unmarked_patients(transaction: DatabaseTransaction, senders: Collection[Names]) -> list[bytes]:
+    """Return the present and former patients of these devices who are not known to be erased."""
+    bindings = bindings_by_device(transaction, set(senders_of(transaction, senders).values()))
+    patients = {one.person for own in bindings.values() for one in own} - {ERASED}
+    return sorted(patients - erased_among(transaction, patients))
+
+
+def erased_among(transaction: DatabaseTransaction, patients: Collection[bytes]) -> set[bytes]:
+    """Return those of the patients who are marked as erased."""
+    c, by_reference = tables.PATIENTS.c, {person_of(transaction, who): who for who in patients}
+    marked = sa.select(c.patient).where(c.patient.in_(list(by_reference)), c.is_erased)
+    return {by_reference[one] for one in transaction.execute(marked).scalars()}
+
+
+def identities_of(transaction: DatabaseTransaction, people: Collection[PatientRef]) -> list[bytes]:
+    """Return the ledger ids of registered patients."""
+    c = tables.PATIENTS.c
+    found = transaction.execute(sa.select(c.identity).where(c.patient.in_(people)))
+    return [transaction.decrypt(one) for one in found.scalars()]
+
+
+def mark_erased(transaction: DatabaseTransaction, patients: Collection[bytes]) -> None:
+    """Mark patients as erased."""
+    references = [person_of(transaction, who) for who in patients]
+    marked = tables.PATIENTS.update().where(tables.PATIENTS.c.patient.in_(references))
+    transaction.execute(marked.values(is_erased=True))

@@ -1,0 +1,406 @@
+"""Write a batch of incoming readings within one database transaction.
+
+`acceptance` decides each reading's outcome. This module appends a log entry for new data, stores the reading under
+its device, run and number, and schedules the patient's daily record. Rejected readings are kept in case an
+assignment is recorded later, up to a limit per device because senders are not authenticated.
+
+The state of the batch's devices is loaded together and new rows are written together, so a new reading from a known
+device needs no statement of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database.alerts import ReadingPosition, check_threshold, rules_by_person
+from consilium.applications.devices.database.assignments import ERASED, bindings_by_device, identity_of
+from consilium.applications.devices.database.days import Day, Days, ReadingFlag, mark_days
+from consilium.applications.devices.database.device_names import devices_named, recognise
+from consilium.applications.devices.database.erased_accounts import erased_among
+from consilium.applications.devices.database.log import Content, LogWriter, content_row
+from consilium.applications.devices.database.reading_rows import (
+    ReadingDetails,
+    details_of,
+    is_row,
+    next_rejected_index,
+    run_row,
+    stored_number,
+)
+from consilium.applications.devices.database.sql import sa, tables
+from consilium.applications.devices.errors import BOUND_TO_NOBODY, IN_THE_FUTURE, WHOSE_IS_UNKNOWN
+from consilium.applications.devices.model import acceptance
+from consilium.applications.devices.model.acceptance import (
+    UNCOUNTED,
+    Binding,
+    Clock,
+    DeviceState,
+    Outcome,
+    Run,
+    SequencePosition,
+    Verdict,
+)
+from consilium.applications.devices.model.alert_rules import ThresholdRule
+from consilium.applications.devices.model.entries import Came, Compared
+from consilium.applications.devices.model.readings import ClockNote, Names, Reading
+from consilium.contracts.api import GENERAL
+
+if TYPE_CHECKING:
+    from consilium.applications.devices.model.alert_rules import Rule
+    from consilium.database import DatabaseTransaction, PatientRef
+
+REFUSED_KEPT_MAX: Final = 10_000
+"""The maximum number of rejected readings stored per device. Further ones are only reported to the sender."""
+REFUSED_ALIKE_MAX: Final = 100
+"""The maximum number of rejected readings under one number that are checked for duplicates."""
+
+_UNASSIGNED: Final = (BOUND_TO_NOBODY.code, WHOSE_IS_UNKNOWN.code)
+
+
+def take(
+    transaction: DatabaseTransaction, came: Sequence[Reading | ClockNote], now_ms: int
+) -> list[Outcome | None]:
+    """Store readings and clock comparisons, and return their outcomes. See `DeviceDatabase.take`."""
+    senders = list(dict.fromkeys(one.device for one in came))
+    named = devices_named(transaction, {name for names in senders for name in names})
+    numbers: dict[Names, int] = {}
+    sending: set[int] = set()
+    for names in senders:
+        known = min(named.keys() & names, default=None)
+        numbers[names] = recognise(transaction, names, sending) if known is None else named[known]
+        sending.add(numbers[names])
+    batch = _Batch(transaction, sending, now_ms)
+    outcomes = [batch.receive(batch.devices[numbers[one.device]], one, now_ms) for one in came]
+    batch.finish()
+    return outcomes
+
+
+def unassigned_entries(transaction: DatabaseTransaction, device: int) -> list[int]:
+    """Return the log entries of a device's readings that were rejected for lack of a known patient, oldest first."""
+    c = tables.READINGS.c
+    query = sa.select(c.entry).where(c.device == device, c.code.is_not(None), c.code.in_(_UNASSIGNED))
+    return sorted(transaction.execute(query).scalars())
+
+
+def take_up(transaction: DatabaseTransaction, device: int, entries: Sequence[int]) -> int:
+    """Re-evaluate readings from `unassigned_entries`, and return how many are accepted."""
+    batch, c, log = _Batch(transaction, [device], 0), tables.READINGS.c, tables.ENTRIES.c
+    query = sa.select(tables.READINGS, log.minute).where(log.number == c.entry, c.code.in_(_UNASSIGNED))
+    accepted = 0
+    for (
+        entry
+    ) in entries:  # Accepting one reading may delete a later one, so each is read when its turn comes.
+        if (row := transaction.execute(query.where(c.entry == entry)).first()) is not None:
+            accepted += batch.reconsider(batch.devices[device], row)
+    batch.finish()
+    return accepted
+
+
+class _Device:
+    """The state of one device during a batch. Implements `acceptance.DeviceHistory`."""
+
+    __slots__ = ("_batch", "changed_runs", "heard_ms", "id", "known", "rejected", "runs")
+
+    def __init__(self, batch: _Batch, row: sa.Row[Any], bindings: Sequence[Binding]) -> None:
+        self._batch = batch
+        self.id: int = row.id
+        self.known = DeviceState(bindings, row.revoked_ms, Clock(row.moved_ms, row.is_noted), row.run)
+        self.heard_ms: int = row.heard_ms or 0
+        self.rejected = 0
+        self.runs: dict[int, Run | None] = {}
+        self.changed_runs: dict[int, Run] = {}
+
+    def run(self, run: int) -> Run | None:
+        """Implement `DeviceHistory.run`."""
+        if run not in self.runs:
+            c = tables.RUNS.c
+            query = tables.RUNS.select().where(c.device == self.id, c.run == run)
+            row = self._batch.transaction.execute(query).first()
+            self.runs[run] = None if row is None else _run_of(row)
+        return self.runs[run]
+
+    def before(self, place: SequencePosition) -> Sequence[Reading]:
+        """Implement `DeviceHistory.before`."""
+        run = self.run(place.run)
+        if run is None or (place.run != UNCOUNTED and place.number > run.newest):
+            return ()
+        rows = self._batch.rows_at(self, place)
+        return [details_of(self._batch.transaction, row).reading for row in rows]
+
+    def whose(self, place: SequencePosition) -> bytes | None:
+        """Implement `DeviceHistory.whose`."""
+        rows = self._batch.rows_at(self, place)
+        return identity_of(self._batch.transaction, rows[0].patient) if rows and rows[0].nth == 0 else None
+
+    def beside(self, place: SequencePosition, minute: int) -> tuple[int, int] | None:
+        """Implement `DeviceHistory.beside`."""
+        self._batch.flush()
+        c, log, execute = tables.READINGS.c, tables.ENTRIES.c, self._batch.transaction.execute
+        times = sa.select(c.moment_ms).where(c.device == self.id, c.run == place.run, c.nth == 0).limit(1)
+        later = times.where(c.number > place.number, log.number == c.entry, log.minute <= minute)
+        if (after_ms := execute(later.order_by(c.number)).scalar()) is None:
+            return None
+        return execute(times.where(c.number < place.number).order_by(c.number.desc())).scalar() or 0, after_ms
+
+    def holder(self, time_ms: int) -> bytes | None:
+        """Return the patient who had the device at a time, or ERASED, or None."""
+        return next((one.person for one in self.known.bindings if one.holds(time_ms)), None)
+
+    def advance(self, outcome: Outcome, run: Run | None) -> None:
+        """Record the state of the device and its run after a reading."""
+        number = outcome.place.run
+        if run is not None and run is not self.runs.get(number):
+            self.runs[number] = self.changed_runs[number] = run
+        self.known = acceptance.state_after(self.known, outcome)
+
+
+class _Batch:
+    """The devices that one transaction concerns, and the rows that it has not written yet."""
+
+    def __init__(self, transaction: DatabaseTransaction, devices: Collection[int], now_ms: int) -> None:
+        self.transaction = transaction
+        self._log = LogWriter(transaction, now_ms)
+        self._days = Days.of(transaction)
+        self._new_rows: list[dict[str, Any]] = []
+        self._new_places: set[tuple[int, SequencePosition]] = set()
+        self._repeats: list[dict[str, int]] = []
+        self._changed_days: dict[Day, int] = {}
+        bindings = bindings_by_device(transaction, devices)
+        people = {one.person for own in bindings.values() for one in own} - {ERASED}
+        self._people = {who: transaction.database.patient_ref(who) for who in people}
+        erased = erased_among(transaction, people)
+        self.devices = {
+            row.id: _Device(
+                self,
+                row,
+                [one._replace(person=ERASED) if one.person in erased else one for one in bindings[row.id]],
+            )
+            for row in transaction.execute(tables.DEVICES.select().where(tables.DEVICES.c.id.in_(devices)))
+        }
+        self._rules: dict[PatientRef, list[tuple[str, Rule]]] = rules_by_person(
+            transaction, self._people.values()
+        )
+        runs, known, c = tables.RUNS.c, tables.DEVICES.c, tables.READINGS.c
+        latest = tables.RUNS.select().where(
+            known.id.in_(devices), runs.device == known.id, runs.run == known.run
+        )
+        for row in transaction.execute(latest):
+            self.devices[row.device].runs[row.run] = _run_of(row)
+        rejected = sa.select(c.device, sa.func.count().label("total")).where(
+            c.device.in_(devices), c.code.is_not(None)
+        )
+        for row in transaction.execute(rejected.group_by(c.device)):
+            self.devices[row.device].rejected = row.total
+
+    def receive(self, device: _Device, came: Reading | ClockNote, now_ms: int) -> Outcome | None:
+        """Process a reading or clock comparison that has just arrived."""
+        if isinstance(came, ClockNote):
+            device.known = device.known._replace(clock=acceptance.clock_of(came))
+            self._log.add(Compared(came), None)
+            return None
+        arrived_ms = min(came.arrived_ms or now_ms, now_ms)
+        device.heard_ms = max(device.heard_ms, arrived_ms)
+        outcome, run = acceptance.take(came, arrived_ms, device, now_ms)
+        if _is_erased(device, outcome, arrived_ms):
+            return outcome._replace(verdict=Verdict.REFUSED, holder=None, refusal=BOUND_TO_NOBODY)
+        device.advance(outcome, run)
+        if outcome.verdict is Verdict.REFUSED and (
+            self._was_rejected(device, came, outcome) or device.rejected >= REFUSED_KEPT_MAX
+        ):
+            return outcome
+        if outcome.verdict is Verdict.REPEATED:
+            self._repeats.append(self._key(device, outcome.place))
+        else:
+            came = msgspec.structs.replace(came, arrived_ms=arrived_ms)
+            self._add(device, came, outcome, *self._log.add_hash(Came(came)))
+        return outcome
+
+    def reconsider(self, device: _Device, row: sa.Row[Any]) -> bool:
+        """Process a rejected reading again. Return whether it is now accepted."""
+        details, readings = details_of(self.transaction, row), tables.READINGS
+        reading = details.reading
+        arrived_ms = reading.arrived_ms or 0
+        heard_ms = arrived_ms if arrived_ms // MINUTE_MS == row.minute else (row.minute + 1) * MINUTE_MS - 1
+        outcome, run = acceptance.take(reading, arrived_ms, device, heard_ms)
+        person = self._likely_patient(device, outcome.moment_ms, arrived_ms)
+        is_erased = _is_erased(device, outcome, arrived_ms)
+        if outcome.refusal is not None and not is_erased:
+            device.advance(outcome, run)
+            packed = self.transaction.pack(person, details)
+            values = {"code": outcome.refusal.code, "patient": person, "details": packed}
+            self.transaction.execute(readings.update().where(is_row(row)), values)
+            return False
+        if outcome.verdict is Verdict.REPEATED:
+            self._retire(device, row, person)
+            return False
+        self.transaction.execute(readings.delete().where(is_row(row)))
+        device.rejected -= 1
+        if not is_erased:
+            device.advance(outcome, run)
+            self._add(device, reading, outcome, row.entry, details.content)
+        return not is_erased
+
+    def rows_at(
+        self, device: _Device, place: SequencePosition, *, rejected: bool = False
+    ) -> Sequence[sa.Row[Any]]:
+        """Return the accepted or the rejected readings under a number."""
+        if rejected and not device.rejected:
+            return ()
+        if (device.id, place) in self._new_places:
+            self.flush()
+        return self.transaction.execute(_select_at(rejected=rejected), self._key(device, place)).all()
+
+    def flush(self) -> None:
+        """Write the new log entries and readings, so that queries see them."""
+        self._log.flush()
+        self.transaction.insert(tables.READINGS, self._new_rows)
+        self._new_rows = []
+        self._new_places.clear()
+
+    def finish(self) -> None:
+        """Write all changes."""
+        self.flush()
+        transaction, c = self.transaction, tables.READINGS.c
+        if self._repeats:
+            repeated = tables.READINGS.update().where(_is_at(), c.nth == 0).values(times=c.times + 1)
+            transaction.execute(repeated, self._repeats)
+        states = [
+            {
+                "at_device": one.id,
+                "heard_ms": one.heard_ms or None,
+                "moved_ms": one.known.clock.moved_ms,
+                "is_noted": one.known.clock.is_noted,
+                "run": one.known.run,
+            }
+            for one in self.devices.values()
+        ]
+        transaction.execute(
+            tables.DEVICES.update().where(tables.DEVICES.c.id == sa.bindparam("at_device")), states
+        )
+        runs = [run_row(one.id, *run) for one in self.devices.values() for run in one.changed_runs.items()]
+        transaction.upsert(tables.RUNS, runs)
+        mark_days(transaction, self._changed_days, self._days)
+
+    def _key(self, device: _Device, place: SequencePosition) -> dict[str, int]:
+        return {
+            "at_device": device.id,
+            "at_run": place.run,
+            "at_number": stored_number(self.transaction, place),
+        }
+
+    def _likely_patient(self, device: _Device, moment_ms: int, arrived_ms: int) -> PatientRef | None:
+        """Return the patient whose key encrypts a rejected reading, so that their erasure includes it."""
+        return self._people.get(device.holder(moment_ms) or device.holder(arrived_ms) or ERASED)
+
+    def _was_rejected(self, device: _Device, reading: Reading, outcome: Outcome) -> bool:
+        """Return whether an identical reading was already rejected, and if so increment its count."""
+        code = None if outcome.refusal is None else outcome.refusal.code
+        for row in self.rows_at(device, outcome.place, rejected=True):
+            before = details_of(self.transaction, row).reading
+            if (row.code, before.taken_ms, before.values) == (code, reading.taken_ms, reading.values):
+                self.transaction.execute(
+                    tables.READINGS.update().where(is_row(row)), {"times": row.times + 1}
+                )
+                return True
+        return False
+
+    def _retire_rejections(
+        self, device: _Device, reading: Reading, place: SequencePosition, person: PatientRef
+    ) -> None:
+        """Retire earlier rejections of a reading that is now accepted.
+
+        A rejection must have the same values and time, or a future time, since the sender may have corrected its
+        clock. One with any other time may be a different reading.
+        """
+        for row in self.rows_at(device, place, rejected=True):
+            before = details_of(self.transaction, row).reading
+            is_its_time = before.taken_ms == reading.taken_ms or row.code == IN_THE_FUTURE.code
+            if is_its_time and acceptance.same_values(before.values, reading.values):
+                self._retire(device, row, person)
+
+    def _retire(self, device: _Device, row: sa.Row[Any], person: PatientRef | None) -> None:
+        """Delete a rejected reading, and keep its content in the log."""
+        content = details_of(self.transaction, row).content
+        self.transaction.execute(tables.READINGS.delete().where(is_row(row)))
+        self.transaction.insert(tables.CONTENTS, content_row(self.transaction, row.entry, content, person))
+        device.rejected -= 1
+
+    def _add(self, device: _Device, reading: Reading, outcome: Outcome, entry: int, content: Content) -> None:
+        transaction, place, moment_ms = self.transaction, outcome.place, outcome.moment_ms
+        arrived_ms, number = reading.arrived_ms or moment_ms, stored_number(transaction, place)
+        marks = ReadingFlag.LATE * outcome.is_late | ReadingFlag.OUT_OF_ORDER * outcome.is_out_of_order
+        marks |= ReadingFlag.UNTIMED * (not outcome.is_timed)
+        person: PatientRef | None
+        sensitivity: int | None
+        if outcome.holder is not None:
+            nth, person, sensitivity = 0, self._people[outcome.holder.person], outcome.holder.sensitivity
+        elif outcome.verdict is Verdict.CONTRADICTING:  # It belongs to the same patient as the first reading.
+            marks |= ReadingFlag.CONTRADICTS
+            last = self.rows_at(device, place)[-1]
+            nth, person, sensitivity = last.nth + 1, last.patient, details_of(transaction, last).sensitivity
+        else:
+            is_first = not self.rows_at(device, place, rejected=True)
+            nth = -1 if is_first else next_rejected_index(transaction, device.id, place.run, number)
+            person, sensitivity = self._likely_patient(device, moment_ms, arrived_ms), None
+            # A future time would otherwise count as rejected today on every day until then.
+            moment_ms = min(moment_ms, arrived_ms)
+            device.rejected += 1
+        if person is not None and outcome.refusal is None:
+            self._retire_rejections(device, reading, place, person)
+            self._changed_days[Day(person, self._days.number(moment_ms), sensitivity or GENERAL)] = arrived_ms
+        details = ReadingDetails(content, place.number, sensitivity, outcome.clock.moved_ms)
+        self._new_places.add((device.id, place))
+        self._new_rows.append(
+            {
+                "device": device.id,
+                "run": place.run,
+                "number": number,
+                "nth": nth,
+                "entry": entry,
+                "moment_ms": moment_ms,
+                "patient": person,
+                "marks": int(marks),
+                "code": None if outcome.refusal is None else outcome.refusal.code,
+                "times": 1,
+                "details": transaction.pack(person, details),
+            }
+        )
+        if person is not None and outcome.verdict is Verdict.KEPT:
+            self._check_rules(
+                person, reading, ReadingPosition(moment_ms, place.run, number, sensitivity or GENERAL)
+            )
+
+    def _check_rules(self, person: PatientRef, reading: Reading, at: ReadingPosition) -> None:
+        """Check a reading against the patient's threshold rules and create any alerts."""
+        for plan, rule in self._rules.get(person, ()):
+            if isinstance(rule, ThresholdRule) and rule.is_met(reading):
+                self.flush()
+                check_threshold(self.transaction, person, plan, rule, at)
+
+
+def _is_erased(device: _Device, outcome: Outcome, arrived_ms: int) -> bool:
+    """Return whether a new reading seems to be an erased patient's, in which case it must not be stored."""
+    holder = device.holder(outcome.moment_ms)
+    if holder is None:
+        holder = device.holder(arrived_ms)
+    return holder == ERASED and outcome.verdict is not Verdict.REPEATED
+
+
+def _run_of(row: sa.Row[Any]) -> Run:
+    return Run(row.newest, row.newest_ms, Clock(row.moved_ms, row.is_noted), row.is_proven)
+
+
+def _is_at() -> sa.ColumnElement[bool]:
+    c = tables.READINGS.c
+    return sa.and_(*(c[name] == sa.bindparam(f"at_{name}") for name in ("device", "run", "number")))
+
+
+@cache
+def _select_at(*, rejected: bool) -> sa.Executable:
+    c = tables.READINGS.c
+    rows = tables.READINGS.select().where(_is_at()).order_by(c.nth)
+    return rows.where(c.nth < 0).limit(REFUSED_ALIKE_MAX) if rejected else rows.where(c.nth >= 0)

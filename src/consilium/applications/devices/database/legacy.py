@@ -1,0 +1,187 @@
+"""Import `devices.sqlite`, in which earlier releases stored assignments, readings and alerts unencrypted."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+from consilium.appkit import Config
+from consilium.applications.devices.database import alerts, assignments, days, schema
+from consilium.applications.devices.database.device_names import add_names
+from consilium.applications.devices.database.log import Content, content_row
+from consilium.applications.devices.database.owner import Owner, claim
+from consilium.applications.devices.database.reading_rows import ReadingDetails, run_row, stored_number
+from consilium.applications.devices.database.store import DATABASE_FILE
+from consilium.applications.devices.errors import BOOK_UNUSABLE
+from consilium.applications.devices.model import entries
+from consilium.applications.devices.model.acceptance import Binding, Clock, Run, SequencePosition
+from consilium.database import DatabaseTransaction, PatientRef, read_sqlite
+from consilium.ledger.api import codec
+
+VERSION_MAX: Final = 1
+ROWS_PER_STATEMENT: Final = 2_000
+RESPONDERS_BYTES_MAX: Final = 1_024
+
+
+def paths(config: Config) -> list[Path]:
+    """Return the file's path in a node's folder."""
+    return [config.folder / DATABASE_FILE]
+
+
+def load(transaction: DatabaseTransaction, path: Path) -> None:
+    """Import the file. Raises Refused `devices.book_unusable` if the store is already in use."""
+    with read_sqlite(path, VERSION_MAX) as file:
+        if file.execute("PRAGMA user_version").fetchone()[0]:  # Otherwise the file has no tables.
+            _load(transaction, file)
+    path.with_name(f"{path.name}.lock").unlink(missing_ok=True)
+
+
+def _load(transaction: DatabaseTransaction, file: sqlite3.Connection) -> None:
+    used = (schema.DEVICES, schema.ENTRIES, schema.GATEWAYS, schema.PLANS, schema.ALERTS)
+    if any(transaction.execute(table.select().limit(1)).first() for table in used):
+        raise BOOK_UNUSABLE(
+            "the database already has device data, and two gateway logs cannot be merged; "
+            "move the file out of the node's folder, and select it with --book"
+        )
+    secret = b""
+    for row in file.execute("SELECT who, secret, zone FROM owner"):
+        owner = Owner(*row)
+        transaction.execute(schema.OWNER.delete())
+        secret = claim(transaction, owner).secret
+    identities = dict(file.execute("SELECT id, who FROM people").fetchall())
+    transaction.database.keys.create(assignments.person_of(transaction, who) for who in identities.values())
+    people = {number: assignments.register_patient(transaction, who) for number, who in identities.items()}
+    _load_devices(transaction, file, identities)
+    _load_readings(transaction, file, people, secret)
+    _load_log(transaction, file, secret)
+    _load_days(transaction, file, people)
+    _load_alerts(transaction, file, identities)
+
+
+def _pages(file: sqlite3.Connection, query: str) -> Iterator[list[sqlite3.Row]]:
+    cursor = file.execute(query)
+    while rows := cursor.fetchmany(ROWS_PER_STATEMENT):
+        yield rows
+
+
+def _load_devices(
+    transaction: DatabaseTransaction, file: sqlite3.Connection, identities: Mapping[int, bytes]
+) -> None:
+    for rows in _pages(file, "SELECT * FROM devices"):
+        values = [
+            {**row, "name": transaction.pack(None, row["name"]), "is_noted": bool(row["is_noted"])}
+            for row in map(dict, rows)
+        ]
+        transaction.insert(schema.DEVICES, values)
+    for name, device in file.execute("SELECT name, device FROM called"):
+        add_names(transaction, device, (name,))
+    for device, since_ms, person, until_ms, is_cleared, sensitivity in file.execute("SELECT * FROM bindings"):
+        binding = Binding(identities[person], since_ms, until_ms, bool(is_cleared), sensitivity)
+        assignments.store_binding(transaction, device, binding)
+    for rows in _pages(file, "SELECT * FROM runs"):
+        values = [
+            run_row(device, run, Run(newest, newest_ms, Clock(moved_ms, bool(is_noted)), bool(is_proven)))
+            for device, run, newest, newest_ms, moved_ms, is_noted, is_proven in rows
+        ]
+        transaction.insert(schema.RUNS, values)
+
+
+def _load_readings(
+    transaction: DatabaseTransaction,
+    file: sqlite3.Connection,
+    people: Mapping[int, PatientRef],
+    secret: bytes,
+) -> None:
+    # A rejected reading is stored under the key of the patient who had the device, as `ingestion` stores it.
+    holder = """(SELECT person FROM bindings WHERE bindings.device = readings.device AND since_ms <= {0}
+        AND (until_ms IS NULL OR until_ms > {0}))"""
+    query = f"""SELECT readings.*, raw,
+        COALESCE(person, {holder.format("moment_ms")}, {holder.format("minute * 60000")}) AS holder
+        FROM readings JOIN entries ON entries.number = entry"""
+    for rows in _pages(file, query):
+        values = []
+        for row in rows:
+            person = None if row["holder"] is None else people[row["holder"]]
+            content = Content(row["raw"], entries.derived_salt(secret, row["entry"]))
+            details = ReadingDetails(content, row["number"], row["sensitivity"], row["moved_ms"])
+            unchanged = ("device", "run", "nth", "entry", "moment_ms", "marks", "code", "times")
+            values.append(
+                {
+                    **{name: row[name] for name in unchanged},
+                    "number": stored_number(transaction, SequencePosition(row["run"], row["number"])),
+                    "patient": person,
+                    "details": transaction.pack(person, details),
+                }
+            )
+        transaction.insert(schema.READINGS, values)
+
+
+def _load_log(transaction: DatabaseTransaction, file: sqlite3.Connection, secret: bytes) -> None:
+    for rows in _pages(file, "SELECT *, number IN (SELECT entry FROM readings) FROM entries"):
+        hashes, contents = [], []
+        for number, minute, raw, is_in_readings in rows:
+            content = Content(raw, entries.derived_salt(secret, number))
+            hashes.append({"number": number, "minute": minute, "leaf": entries.leaf_of(*content)})
+            if not is_in_readings:
+                who = _patient_of(file, entries.read_entry(raw))
+                person = None if who is None else assignments.person_of(transaction, who)
+                contents.append(content_row(transaction, number, content, person))
+        transaction.insert(schema.ENTRIES, hashes)
+        transaction.insert(schema.CONTENTS, contents)
+    query = "SELECT id, since, last, count AS batches, peaks FROM gateways"
+    transaction.insert(schema.GATEWAYS, [dict(row) for row in file.execute(query)])
+    query = """SELECT gateway, place, first, last, root, begin AS after_entry, end AS last_entry, history, is_anchored
+        FROM minutes"""
+    for rows in _pages(file, query):
+        transaction.insert(
+            schema.BATCHES, [{**row, "is_anchored": bool(row["is_anchored"])} for row in map(dict, rows)]
+        )
+
+
+def _patient_of(file: sqlite3.Connection, entry: entries.Entry) -> bytes | None:
+    """Return the patient of an entry. For a reading, that is who had the device when the reading arrived."""
+    if isinstance(entry, entries.Bound | entries.Watched):
+        return entry.person
+    if isinstance(entry, entries.Came):
+        query = """SELECT who FROM called JOIN bindings USING (device) JOIN people ON people.id = person
+            WHERE name = ?1 AND since_ms <= ?2 AND (until_ms IS NULL OR until_ms > ?2)"""
+        for name in entry.reading.device:
+            for (who,) in file.execute(query, (name, entry.reading.arrived_ms)):
+                return bytes(who)
+    return None
+
+
+def _load_days(
+    transaction: DatabaseTransaction, file: sqlite3.Connection, people: Mapping[int, PatientRef]
+) -> None:
+    for rows in _pages(file, "SELECT * FROM days"):
+        values = []
+        for row in rows:
+            day = days.Day(people[row["person"]], row["day"], row["sensitivity"])
+            going = row["going"] and transaction.encrypt(day.person, row["going"])
+            new = days.day_row(transaction, day, row["due_ms"], row["record"])
+            values.append({**new, "version": row["version"], "going": going})
+        transaction.insert(schema.DAYS, values)
+
+
+def _load_alerts(
+    transaction: DatabaseTransaction, file: sqlite3.Connection, identities: Mapping[int, bytes]
+) -> None:
+    for name, plan, salt, rules, encoded, minutes in file.execute("SELECT * FROM plans"):
+        responders = codec.decode(encoded, list[codec.Bytes16], RESPONDERS_BYTES_MAX)
+        alerts.keep_plan(transaction, alerts.Plan(name, plan, salt, rules, responders, minutes))
+    for person, plan, since_ms in file.execute("SELECT * FROM watches"):
+        alerts.store_watch(transaction, identities[person], plan, since_ms)
+    for row in file.execute("SELECT * FROM looks ORDER BY rowid"):
+        fields = {name: row[name] for name in alerts.StoredAlert._fields}
+        alert = alerts.StoredAlert(
+            **{**fields, "person": identities[row["person"]], "note": row["note"] or ""}
+        )
+        alerts.store_alert(transaction, alert, row["sensitivity"])
+    alerts.add_external_alerts(
+        transaction, [look for (look,) in file.execute("SELECT look FROM asked ORDER BY rowid")]
+    )
+    for subject, cursor in file.execute("SELECT subject, cursor FROM seen"):
+        alerts.store_external_alerts(transaction, subject, (), cursor)

@@ -1,0 +1,36 @@
+"""The institution that owns the devices store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+from zoneinfo import ZoneInfo
+
+from consilium.applications.devices.database.sql import tables
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+
+class Owner(NamedTuple):
+    """The institution that owns the store, the secret that hides empty batches, and the time zone for days."""
+
+    who: bytes
+    secret: bytes
+    zone: str
+
+    @property
+    def time_zone(self) -> ZoneInfo:
+        """The time zone named by `zone`."""
+        return ZoneInfo(self.zone)
+
+
+def owner_of(transaction: DatabaseTransaction) -> Owner | None:
+    """Return the store's owner, or None if the store is new."""
+    row = transaction.execute(tables.OWNER.select()).first()
+    return None if row is None else transaction.unpack(row.details, Owner)
+
+
+def claim(transaction: DatabaseTransaction, owner: Owner) -> Owner:
+    """Record the owner unless the store already has one. Return the store's owner."""
+    transaction.insert_new(tables.OWNER, {"id": 1, "details": transaction.pack(None, owner)})
+    return owner_of(transaction) or owner

@@ -1,0 +1,47 @@
+"""Delete expired data, a small part each minute so that other writers are not delayed.
+
+The readings remain in the charts. A pruned entry can no longer be proved, and neither can the others in its batch.
+A reading that arrives after its day was pruned gets a separate record in the chart.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from consilium.applications.devices.contract import MINUTE_MS
+from consilium.applications.devices.database.days import Days
+from consilium.applications.devices.database.sql import sa, tables
+from consilium.applications.devices.model.timestamps import DAY_MS
+from consilium.formats import day_of
+
+if TYPE_CHECKING:
+    from consilium.database import DatabaseTransaction
+
+KEPT_MS: Final = 400 * DAY_MS
+KEPT_MS_MIN: Final = 35 * DAY_MS
+ROWS_AT_ONCE: Final = 50_000
+
+
+def prune(transaction: DatabaseTransaction, now_ms: int, kept_ms: int) -> None:
+    """Delete the next part of the data that is older than `kept_ms`."""
+    before_ms = now_ms - kept_ms
+    readings, entries, batches, days = tables.READINGS, tables.ENTRIES, tables.BATCHES.c, tables.DAYS
+    expired = sa.select(readings.c.entry).where(readings.c.moment_ms < before_ms).limit(ROWS_AT_ONCE)
+    transaction.execute(readings.delete().where(readings.c.entry.in_(expired)))
+
+    anchored = sa.select(batches.last_entry).where(batches.is_anchored).order_by(batches.last_entry.desc())
+    last = transaction.execute(anchored.limit(1)).scalar() or 0
+    oldest = transaction.execute(entries.select().order_by(entries.c.number).limit(1)).first()
+    if oldest is not None and oldest.minute < before_ms // MINUTE_MS:
+        is_expired = sa.and_(
+            entries.c.number <= min(last, oldest.number + ROWS_AT_ONCE),
+            entries.c.minute < before_ms // MINUTE_MS,
+        )
+        numbers = sa.select(entries.c.number).where(is_expired)
+        transaction.execute(tables.CONTENTS.delete().where(tables.CONTENTS.c.entry.in_(numbers)))
+        transaction.execute(entries.delete().where(is_expired))
+
+    day = day_of(before_ms, Days.of(transaction).zone).toordinal()
+    transaction.execute(
+        days.delete().where(days.c.day < day, days.c.due_ms.is_(None), days.c.going.is_(None))
+    )

@@ -1,0 +1,189 @@
+"""The tables of the devices application in the institution's database.
+
+A row with a patient column is encrypted under that patient's key, or under the institution's key if the column is
+null. All other encrypted values use the institution's key. Names, alert ids and sensitivity categories appear in
+lookup columns only as keyed hashes. Times and sequence numbers are not encrypted, because queries need their order.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import sqlalchemy as sa
+
+from consilium.database import DatabaseTransaction, StoreSchema, patient_column
+
+SCHEMA: Final = StoreSchema("devices", legacy="consilium.applications.devices.database.legacy")
+
+
+def _number(name: str, **options: Any) -> sa.Column[int]:
+    return sa.Column(name, sa.BigInteger, **{"nullable": False, **options})
+
+
+def _bytes(name: str, **options: Any) -> sa.Column[bytes]:
+    return sa.Column(name, sa.LargeBinary, **{"nullable": False, **options})
+
+
+def _flag(name: str) -> sa.Column[bool]:
+    return sa.Column(name, sa.Boolean, nullable=False)
+
+
+def _partial_index(name: str, condition: str, *columns: str) -> sa.Index:
+    where = sa.text(condition)
+    return sa.Index(f"ix_devices_{name}", *columns, sqlite_where=where, postgresql_where=where)
+
+
+OWNER: Final = SCHEMA.table("owner", _number("id", primary_key=True), _bytes("details"), journaled=True)
+PATIENTS: Final = SCHEMA.table(
+    "patients", patient_column(primary_key=True), _bytes("identity"), sa.Column("is_erased", sa.Boolean)
+)
+"""`is_erased` marks an erased account whose rows remain, for example under a legal hold."""
+
+DEVICES: Final = SCHEMA.table(
+    "devices",
+    _number("id", primary_key=True),
+    _bytes("name"),
+    _number("revoked_ms", nullable=True),
+    _number("moved_ms", nullable=True),
+    _flag("is_noted"),
+    _number("run", nullable=True),
+    _number("heard_ms", nullable=True),
+    _bytes("zone", nullable=True),
+)
+NAMES: Final = SCHEMA.table(
+    "names", _bytes("hash", primary_key=True), _number("device", index=True), _bytes("name")
+)
+SEARCH_TERMS: Final = SCHEMA.table(
+    "search_terms", _bytes("term", primary_key=True), _bytes("hash", primary_key=True)
+)
+"""The keyed hashes of the texts under which a user may look for a name."""
+
+ASSIGNMENTS: Final = SCHEMA.table(
+    "assignments",
+    _number("device", primary_key=True),
+    _number("since_ms", primary_key=True),
+    _number("until_ms", nullable=True),
+    _flag("is_cleared"),
+)
+"""These periods outlive an erasure, so that the erased patient's readings never reach the next patient's chart."""
+HOLDERS: Final = SCHEMA.table(
+    "holders",
+    _number("device", primary_key=True),
+    _number("since_ms", primary_key=True),
+    patient_column(),
+    _bytes("details"),
+)
+"""The patient and the sensitivity category of each assignment."""
+
+RUNS: Final = SCHEMA.table(
+    "runs",
+    _number("device", primary_key=True),
+    _number("run", primary_key=True),
+    _number("newest"),
+    _number("newest_ms"),
+    _number("moved_ms", nullable=True),
+    _flag("is_noted"),
+    _flag("is_proven"),
+)
+READINGS: Final = SCHEMA.table(
+    "readings",
+    _number("device", primary_key=True),
+    _number("run", primary_key=True),
+    _number("number", primary_key=True),
+    _number("nth", primary_key=True),
+    _number("entry", index=True),
+    _number("moment_ms", index=True),
+    patient_column(nullable=True),
+    _number("marks"),
+    sa.Column("code", sa.Text),
+    _number("times"),
+    _bytes("details"),
+    sa.Index("ix_devices_readings_patient", "patient", "moment_ms"),
+    _partial_index("readings_rejected", "code IS NOT NULL", "device", "moment_ms"),
+)
+"""Accepted readings, and rejected ones with their error `code` and a negative `nth`."""
+
+ENTRIES: Final = SCHEMA.table(
+    "entries", _number("number", primary_key=True), _number("minute"), _bytes("leaf")
+)
+"""The log's salted hashes. They outlive an erasure, so that other patients' readings can still be proved."""
+CONTENTS: Final = SCHEMA.table(
+    "contents", _number("entry", primary_key=True), patient_column(nullable=True), _bytes("content")
+)
+"""The salt and content of each log entry that is not in READINGS."""
+
+# The ledger rejects a gateway whose history is shorter than the one that it has anchored, so both tables are journaled.
+GATEWAYS: Final = SCHEMA.table(
+    "gateways",
+    _bytes("id", primary_key=True),
+    _number("since"),
+    _number("last"),
+    _number("batches"),
+    _bytes("peaks"),
+    journaled=True,
+)
+BATCHES: Final = SCHEMA.table(
+    "batches",
+    _bytes("gateway", primary_key=True),
+    _number("place", primary_key=True),
+    _number("first"),
+    _number("last"),
+    _bytes("root"),
+    _number("after_entry"),
+    _number("last_entry", index=True),
+    _bytes("history"),
+    _flag("is_anchored"),
+    sa.Index("ix_devices_batches_state", "gateway", "is_anchored", "place"),
+    journaled=True,
+)
+
+DAYS: Final = SCHEMA.table(
+    "days",
+    patient_column(primary_key=True),
+    _number("day", primary_key=True, index=True),
+    _bytes("category", primary_key=True),
+    _number("due_ms", nullable=True),
+    _number("version"),
+    _bytes("details"),
+    _bytes("going", nullable=True),
+    _partial_index("days_due", "due_ms IS NOT NULL", "due_ms"),
+    _partial_index("days_going", "going IS NOT NULL", "version"),
+)
+
+PLANS: Final = SCHEMA.table("plans", _bytes("plan", primary_key=True), _bytes("details"))
+WATCHES: Final = SCHEMA.table(
+    "watches",
+    patient_column(primary_key=True),
+    _bytes("plan", primary_key=True, index=True),
+    _number("since_ms"),
+)
+ALERTS: Final = SCHEMA.table(
+    "alerts",
+    _number("number", primary_key=True),
+    _bytes("id", unique=True),
+    patient_column(),
+    _bytes("rule"),
+    _number("last_ms"),
+    sa.Column("state", sa.Text, nullable=False, index=True),
+    _bytes("details"),
+)
+EXTERNAL_ALERTS: Final = SCHEMA.table(
+    "external_alerts", _bytes("id", primary_key=True), _number("number"), _bytes("details")
+)
+CURSORS: Final = SCHEMA.table(
+    "cursors", _bytes("responder", primary_key=True), sa.Column("position", sa.Text, nullable=False)
+)
+"""Each responder's position in the ledger's events, and the mark of `http_use`."""
+
+
+@SCHEMA.after_restore
+def _advise(transaction: DatabaseTransaction, was_replayed: bool) -> list[str]:
+    if transaction.execute(sa.select(DEVICES.c.id).limit(1)).first() is None:
+        return []
+    advice = [
+        "Repeat any device assignments and releases since the backup before you start the device gateway. "
+        "Then let the devices send their later readings again."
+    ]
+    if not was_replayed:
+        advice.append("If a device gateway has run since the backup, enrol a new one to replace it.")
+    return advice

@@ -1,0 +1,180 @@
+"""`consilium demo devices`: a home sensor with gaps in its readings, an alert, and a reassigned device."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import partial
+from typing import Any, Final
+from zoneinfo import ZoneInfo
+
+from consilium.appkit import PATIENT, SECOND_PATIENT, Stage, Teller, demo_actors
+from consilium.applications.devices import client, contract
+from consilium.applications.devices.cli import output
+from consilium.applications.devices.database import alerts, assignments, device_names
+from consilium.applications.devices.database.alerts import Plan
+from consilium.applications.devices.database.days import StoredReading, gaps, readings
+from consilium.applications.devices.database.store import DeviceDatabase, Owner
+from consilium.applications.devices.model.acceptance import Binding, Outcome
+from consilium.applications.devices.model.descriptions import measured
+from consilium.applications.devices.model.measurements import OXYGEN
+from consilium.applications.devices.model.readings import ClockNote, Reading, Value
+from consilium.applications.devices.model.timestamps import DAY_MS
+from consilium.applications.devices.workflows import daily_record
+from consilium.applications.devices.workflows.hub import Gateway, sync_alerts
+from consilium.applications.devices.workflows.recording import record_due
+from consilium.client import Session, Wallet, charts, new_id
+from consilium.contracts.api import ID_BYTES
+from consilium.ledger.api import Refused, codec
+
+INSTITUTIONS: Final = ("Harbour Clinic", "Night Service", "Linden Practice", "Medical Board")
+CLINIC, NIGHT = range(2)
+NURSE: Final = "Nurse Lee"
+SENSOR: Final = "4711"
+RULE: Final = "oxygen saturation below 90 % in three readings in a row"
+MINUTE_MS: Final = contract.MINUTE_MS
+ZONE: Final = ZoneInfo("UTC")
+
+
+@dataclass
+class Ward:
+    """The clinic with its local database and gateway. The demo's timeline starts at `began_ms`, an hour ago."""
+
+    session: Session
+    book: DeviceDatabase
+    owner: Owner
+    gateway: Gateway
+    began_ms: int
+
+    async def send(self, number: int, value: int, after_minutes: int | None, ahead_ms: int = 0) -> Outcome:
+        """Send a reading from a sensor whose clock is `ahead_ms` fast. If `after_minutes` is None, it is taken now."""
+        taken_ms = self.gateway.now_ms
+        if after_minutes is not None:
+            taken_ms = self.began_ms + after_minutes * MINUTE_MS + ahead_ms
+        values = (Value(kind=OXYGEN.names("%"), number=Decimal(value), unit="%"),)
+        came = Reading(device=(SENSOR,), run=1, number=number, taken_ms=taken_ms, values=values)
+        (outcome,) = await self.gateway.take([came])
+        if outcome is None:
+            raise Refused("demo.failed", "the gateway returned no outcome for a reading")
+        return outcome
+
+    async def give(self, who: bytes, since_ms: int) -> None:
+        """Assign the sensor to a patient from `since_ms`."""
+
+        def write(file: Any) -> None:
+            known = device_names.device_of(file, (SENSOR,))
+            number = device_names.new_device(file, (SENSOR,)) if known is None else known
+            if known is not None:
+                assignments.release(file, number, since_ms, since_ms)
+            assignments.bind(file, number, Binding(who, since_ms), since_ms)
+
+        await self.book.change(write)
+
+
+async def tell(stage: Stage) -> None:
+    """Run the demo, printing each step after it has happened."""
+    teller, clinic = stage.teller, stage.sessions[CLINIC]
+    async with _ward(clinic) as ward:
+        ada, ben = [await demo_actors.patient(clinic, name) for name in (PATIENT, SECOND_PATIENT)]
+        nurse = await demo_actors.practitioner(clinic, NURSE)
+        await ward.give(ada.identity, ward.began_ms)
+
+        teller.heading(f"{PATIENT} measures at home")
+        await _measure(ward)
+        teller.tell(
+            f"{INSTITUTIONS[CLINIC]} gave her a pulse oximeter. Its clock is two hours fast, one reading "
+            "arrived twice, and one never arrived. This is what a nurse sees:"
+        )
+        await _show(teller, ward, ada.identity)
+
+        teller.heading("An alert is raised")
+        await _plan(ward, ada.identity, [nurse.identity, stage.sessions[NIGHT].identity])
+        for number, value in enumerate((89, 88, 87), 9):
+            await ward.send(number, value, 5 * number)
+        await ward.gateway.flag()
+        (look,) = await sync_alerts(clinic, ward.book)
+        teller.tell(
+            f"{RULE[0].upper()}{RULE[1:]}: this matches the clinic's alert rule. {NURSE} is asked first, and "
+            f"after 15 minutes the alert escalates to {INSTITUTIONS[NIGHT]}. The ledger records who responds "
+            f"and when, but not the patient. {output.NOT_WOKEN}"
+        )
+        at_work = demo_actors.acting_as(clinic, nurse)
+        await client.answer(at_work, look.id)
+        await client.close(at_work, look.id)
+        await sync_alerts(clinic, ward.book)
+        teller.answer(f"{NURSE} has acknowledged and closed the alert", allowed=True)
+
+        teller.heading(f"The sensor goes to {SECOND_PATIENT}")
+        await ward.give(ben.identity, ward.gateway.now_ms)
+        own, late = await ward.send(12, 97, None), await ward.send(8, 92, 40)
+        if late.holder is None or own.holder is None or late.holder.person == own.holder.person:
+            raise Refused("demo.failed", "a reading went into the wrong chart")
+        teller.tell(
+            f"Two readings arrive: a new one from {SECOND_PATIENT}, and a delayed one that {PATIENT} took "
+            "earlier. Each goes into the chart of the patient who had the sensor at the time of measurement."
+        )
+
+        teller.heading("Her daily record is added to her chart")
+        await _record(teller, ward, ada)
+
+
+async def _measure(ward: Ward) -> None:
+    ahead_ms = 120 * MINUTE_MS
+    note = ClockNote(device=(SENSOR,), device_ms=ward.began_ms + ahead_ms, gateway_ms=ward.began_ms)
+    await ward.gateway.take([note])
+    for number in (1, 2, 2, 3, 5, 6, 7):
+        await ward.send(number, 95 - number % 3, 5 * number, ahead_ms)
+    right = ClockNote(device=(SENSOR,), device_ms=ward.began_ms, gateway_ms=ward.began_ms)
+    await ward.gateway.take([right])  # she corrects the clock
+
+
+async def _show(teller: Teller, ward: Ward, who: bytes) -> None:
+    def look(file: Any) -> tuple[list[StoredReading], list[Any]]:
+        own = readings(file, assignments.person_of(file, who), 0, codec.UINT_MAX)
+        return own, gaps(file, own)
+
+    kept, missing = await ward.book.ask(look)
+    if [gap.first for gap in missing] != [4]:
+        raise Refused("demo.failed", "the missing reading does not show")
+    for one in kept:
+        after = next((gap for gap in missing if gap.last + 1 == one.number), None)
+        if after is not None:
+            teller.row(f"             reading {after.first} is missing")
+        told = f", received {one.times} times" if one.times > 1 else ""
+        teller.row(f"{output.clock(one.moment_ms, ZONE)[11:]}  {measured(one.reading)}{told}")
+
+
+async def _plan(ward: Ward, who: bytes, responders: list[bytes]) -> None:
+    plan = Plan("oxygen", new_id(), bytes(ID_BYTES), RULE, responders, 15)
+    await client.plan(ward.session, plan.id, contract.rules_digest(plan.salt, RULE), responders, plan.minutes)
+    await ward.book.change(partial(alerts.keep_plan, plan=plan))
+    await ward.book.change(partial(alerts.watch, who=who, plan=plan.name, now_ms=ward.began_ms))
+
+
+async def _record(teller: Teller, ward: Ward, ada: Session) -> None:
+    """Write the daily records now, as the gateway would after midnight."""
+    done = await record_due(ward.session, ward.book, ward.owner, ward.gateway.now_ms + 2 * DAY_MS)
+    if any(one.refusal is not None for one in done):
+        raise Refused("demo.failed", "a daily record was rejected")
+    await ward.gateway.tick(is_last=True)
+    read = await charts.read_chart(ada, [ward.session.rpc], "PATRQT", ada.identity)
+    teller.tell(
+        f"After midnight the day's readings become one encrypted record, which {PATIENT} can read like any "
+        "other. The network received one hash per minute for all patients together. That is enough to prove "
+        "any reading later and to detect a missing minute."
+    )
+    if not any(one.header.fields.media_type == daily_record.MEDIA_TYPE for one in read):
+        raise Refused("demo.failed", "the day is not in the chart")
+
+
+@asynccontextmanager
+async def _ward(clinic: Session) -> AsyncIterator[Ward]:
+    async with demo_actors.temporary_stores(DeviceDatabase, 1) as (book,):
+        owner = await book.owner(clinic.identity)
+        own = Wallet.create("gateway", "application")
+        await client.enrol(clinic, own)
+        gateway = Gateway(demo_actors.acting_as(clinic, own), book, owner)
+        await gateway.begin()
+        yield Ward(clinic, book, owner, gateway, gateway.now_ms - 60 * MINUTE_MS)

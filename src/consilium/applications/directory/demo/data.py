@@ -1,0 +1,30 @@
+"""The directory's data in `consilium demo`: the hospital lists two services, and a dermatologist has free slots."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.appkit import DemoNetwork, DemoRole, DemoSite, plugins
+from consilium.applications.directory import client
+from consilium.applications.directory.demo import sample, story as story
+from consilium.client import published_documents as documents
+
+ROLES: Final[tuple[DemoRole, ...]] = ()
+PLANS: Final = {"oak-hill-silver": "Oak Hill Silver", "oak-hill-basic": "Oak Hill Basic"}
+"""The accepted plans by document name. The claims application publishes the first."""
+
+
+async def seed(demo: DemoNetwork) -> None:
+    """License a dermatologist, publish a plan, and list the hospital."""
+    hospital, insurer = demo.session(DemoSite.HOSPITAL), demo.session(DemoSite.INSURER)
+    dermatologist, _ = await story.licensed_dermatologist(hospital, insurer)
+    await documents.publish(
+        insurer, sample.plan(PLANS["oak-hill-basic"]), "oak-hill-basic", 1, "application/json"
+    )
+    await demo.wait_for("visit")  # That application sets the hospital's consent form.
+    await plugins.offered("demo_slots")(hospital, insurer, dermatologist, sample.REGION)
+    await demo.wait_for("claims")
+    published = await documents.find(insurer.rpc, insurer.identity)
+    plans = {PLANS[one.about.name]: one.digest for one in published if one.about.name in PLANS}
+    clinicians = {"skin": dermatologist.identity, "family": demo.staff("doctor").wallet.identity}
+    await client.list(hospital, sample.bundle("Riverside Clinic", clinicians, plans))

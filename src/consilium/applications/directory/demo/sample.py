@@ -1,0 +1,108 @@
+"""A fictional clinic's listing, for demos and tests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from consilium.applications.directory.formats.listing import DOCUMENT_SYSTEM, PLAN_NET, PRICE, Resource
+from consilium.client import IDENTITY_SYSTEM
+from consilium.formats import coded
+
+REGION: Final = "US-IL"
+NUCC: Final = "http://nucc.org/provider-taxonomy"
+CPT: Final = "http://www.ama-assn.org/go/cpt"
+DERMATOLOGY: Final = "207N00000X"
+SERVICES: Final = {
+    "skin": ("Skin check", DERMATOLOGY, "Dermatology", "physical", "99213", 150),
+    "family": ("Family doctor by video", "207Q00000X", "Family medicine", "virtual", "99212", 90),
+}
+"""Each service's name, specialty code and title, delivery method, billing code and price in dollars."""
+CLINICIANS: Final = {
+    "skin": ("Dr Elif Demir", ("en", "tr")),
+    "family": ("Dr Lee", ("en", "es")),
+}
+
+
+def bundle(clinic: str, clinicians: Mapping[str, bytes], plans: Mapping[str, bytes]) -> bytes:
+    """Return a listing with both services. `clinicians` maps services to ledger ids, and `plans` names to digests."""
+    address = {
+        "line": ["12 River Road"],
+        "city": "Springfield",
+        "state": "IL",
+        "postalCode": "62701",
+        "country": "US",
+    }
+    contact = {"name": clinic, "telecom": [{"system": "phone", "value": "+1 217 555 0100"}]}
+    resources = [
+        _resource("Organization", "clinic", active=True, address=[address], **contact),
+        _resource("Location", "main", status="active", address=address, **contact),
+        *(_service(name) for name in SERVICES),
+    ]
+    for index, (name, digest) in enumerate(plans.items()):
+        identifier = [{"system": DOCUMENT_SYSTEM, "value": digest.hex()}]
+        resources.append(_resource("InsurancePlan", f"plan-{index}", name=name, identifier=identifier))
+    for service, person in clinicians.items():
+        name, languages = CLINICIANS[service]
+        resources += [
+            _resource(
+                "Practitioner",
+                service,
+                identifier=[{"system": IDENTITY_SYSTEM, "value": person.hex()}],
+                name=[{"text": name, "family": name.split()[-1]}],
+                communication=[coded("urn:ietf:bcp:47", one) for one in languages],
+            ),
+            _resource(
+                "PractitionerRole",
+                service,
+                practitioner={"reference": f"Practitioner/{service}"},
+                healthcareService=[{"reference": f"HealthcareService/{service}"}],
+            ),
+        ]
+    entries = [{"resource": one} for one in resources]
+    return msgspec.json.encode({"resourceType": "Bundle", "type": "collection", "entry": entries})
+
+
+def _service(identifier: str) -> Resource:
+    name, specialty, title, method, code, dollars = SERVICES[identifier]
+    delivery = {
+        "url": "type",
+        "valueCodeableConcept": coded(f"{PLAN_NET}/CodeSystem/DeliveryMethodCS", method),
+    }
+    price = [
+        {"url": "code", "valueCoding": {"system": CPT, "code": code}},
+        {"url": "amount", "valueMoney": {"value": dollars, "currency": "USD"}},
+    ]
+    return _resource(
+        "HealthcareService",
+        identifier,
+        extension=[
+            {"url": f"{PLAN_NET}/StructureDefinition/delivery-method", "extension": [delivery]},
+            {"url": PRICE, "extension": price},
+        ],
+        active=True,
+        providedBy={"reference": "Organization/clinic"},
+        category=[coded(f"{PLAN_NET}/CodeSystem/HealthcareServiceCategoryCS", "prov")],
+        specialty=[coded(NUCC, specialty, title)],
+        location=[{"reference": "Location/main"}],
+        name=name,
+    )
+
+
+def _resource(kind: str, identifier: str, /, **elements: Any) -> Resource:
+    return {"resourceType": kind, "id": identifier, **elements}
+
+
+def plan(name: str) -> bytes:
+    """Return an insurance plan with a copay for office visits, and a deductible for everything else."""
+    visits = {
+        "title": "Office visit",
+        "codes": [f"{CPT}|99213"],
+        "pays_percent": 100,
+        "copay_per_unit": "25.00",
+    }
+    services = [visits | {"before_deductible": True}, {"title": "Everything else", "pays_percent": 80}]
+    terms = {"form": 1, "name": name, "version": 1, "from": "2020-01-01", "currency": "USD"}
+    return msgspec.json.encode(terms | {"deductible": "500.00", "services": services})

@@ -1,0 +1,1 @@
+"""The files that the directory application reads and writes."""

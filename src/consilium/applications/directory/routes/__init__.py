@@ -1,0 +1,104 @@
+"""The directory's public FHIR base, `/apps/directory/fhir`, which needs no login."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.appkit import PUBLIC, Context, Request, Route, Routes
+from consilium.applications.directory.client import catalogue
+from consilium.applications.directory.errors import NOT_FOUND
+from consilium.applications.directory.formats.listing import Resource
+from consilium.applications.directory.routes import fhir
+from consilium.formats import dates
+
+FHIR_JSON: Final = "application/fhir+json"
+_ENCODER: Final = msgspec.json.Encoder(decimal_format="number")
+
+
+class Snapshot(NamedTuple):
+    """The directory's resources as of one block."""
+
+    time_ms: int
+    resources: list[Resource]
+
+
+async def _snapshot(context: Context) -> Snapshot:
+    """Return the current resources. Anyone can call the routes, so the gateway loads them at most once per block."""
+    state, time_ms = context.state, await context.session.tip_ms()
+    async with state.setdefault("lock", asyncio.Lock()):
+        if "snapshot" not in state or state["snapshot"].time_ms < time_ms:
+            time_ms = await context.session.tip_ms()
+            found = await catalogue.listings(context.session)
+            resources = await asyncio.to_thread(
+                lambda: [each for one in found for each in fhir.resources_of(one, context.portal_url)]
+            )
+            state["snapshot"] = Snapshot(time_ms, resources)
+        snapshot: Snapshot = state["snapshot"]
+    return snapshot
+
+
+def _type_of(request: Request) -> str:
+    if (kind := request.path["type"]) not in fhir.TYPES:
+        raise NOT_FOUND(f"the types are {', '.join(fhir.TYPES)}")
+    return kind
+
+
+async def metadata(context: Context, _request: Request) -> Resource:
+    """Return the CapabilityStatement."""
+    return fhir.capabilities(f"{context.base_url}/fhir", await context.session.tip_ms())
+
+
+async def search(context: Context, request: Request) -> Resource:
+    """Search one resource type."""
+    kind, snapshot = _type_of(request), await _snapshot(context)
+    return await context.search_public(snapshot.resources, kind, request.query, f"{context.base_url}/fhir")
+
+
+async def read(context: Context, request: Request) -> Resource:
+    """Read one resource."""
+    wanted = _type_of(request), request.path["id"]
+    for one in (await _snapshot(context)).resources:
+        if (one["resourceType"], one["id"]) == wanted:
+            return one
+    raise NOT_FOUND(f"no {wanted[0]} has this id")
+
+
+async def bulk_publish(context: Context, _request: Request) -> dict[str, Any]:
+    """Return the manifest of SMART Scheduling Links."""
+    return {
+        "transactionTime": dates.format_instant((await _snapshot(context)).time_ms),
+        "request": f"{context.base_url}/fhir/$bulk-publish",
+        "requiresAccessToken": False,
+        "output": [{"type": one, "url": f"{context.base_url}/bulk/{one}.ndjson"} for one in fhir.TYPES],
+        "error": [],
+    }
+
+
+async def bulk_file(context: Context, request: Request) -> bytes:
+    """Return all resources of one type, one on each line."""
+    kind, snapshot = _type_of(request), await _snapshot(context)
+    chosen = [one for one in snapshot.resources if one["resourceType"] == kind]
+    return await asyncio.to_thread(_ENCODER.encode_lines, chosen)
+
+
+ROUTES: Final = Routes(
+    permissions={},
+    statuses={NOT_FOUND.code: 404},
+    routes=(
+        Route("GET", "fhir/metadata", metadata, PUBLIC, "Describe the FHIR base.", produces=FHIR_JSON),
+        Route("GET", "fhir/$bulk-publish", bulk_publish, PUBLIC, "List the files of resources and slots."),
+        Route("GET", "fhir/{type}", search, PUBLIC, "Search the directory.", produces=FHIR_JSON),
+        Route("GET", "fhir/{type}/{id}", read, PUBLIC, "Read a resource.", produces=FHIR_JSON),
+        Route(
+            "GET",
+            "bulk/{type}.ndjson",
+            bulk_file,
+            PUBLIC,
+            "Download all resources of one type.",
+            produces="application/fhir+ndjson",
+        ),
+    ),
+)

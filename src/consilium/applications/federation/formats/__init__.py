@@ -1,0 +1,1 @@
+"""The files that the federation application reads and writes."""

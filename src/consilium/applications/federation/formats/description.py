@@ -1,0 +1,73 @@
+"""The file in which a network describes itself to another network's members, who vote on it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from consilium.applications.federation.contract import Recognise
+from consilium.applications.federation.contract.links import RemoteInstitution, RemoteNetwork
+from consilium.applications.federation.errors import BAD_DESCRIPTION
+from consilium.client import Hex16, Hex32, decode_json, encode_json, read_given, write_new
+from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, Refused, Validator, codec
+
+FILE_BYTES_MAX: Final = 64 * 1024
+
+
+class _Institution(msgspec.Struct, forbid_unknown_fields=True):
+    id: Hex16
+    name: str
+
+
+class _Validator(msgspec.Struct, forbid_unknown_fields=True):
+    key: Hex32
+    institution: Hex16
+
+
+class _File(msgspec.Struct, forbid_unknown_fields=True):
+    format: Literal["consilium-network/1"]
+    chain_id: Hex32
+    name: str
+    country: str
+    addresses: list[str]
+    institutions: list[_Institution]
+    validators: list[_Validator]
+    proof: bytes
+
+
+def validated(body: Recognise) -> Recognise:
+    """Return a description that is within the contract's bounds. Raises Refused `federation.bad_description`."""
+    try:
+        return codec.decode(codec.encode(body), Recognise, OPERATION_BODY_BYTES_MAX)
+    except Refused as refusal:
+        raise BAD_DESCRIPTION(refusal.words) from None
+
+
+def write(path: Path, body: Recognise) -> None:
+    """Write a description to a new JSON file."""
+    network = body.network
+    file = _File(
+        "consilium-network/1",
+        Hex32(network.chain_id),
+        network.name,
+        network.country,
+        network.addresses,
+        [_Institution(Hex16(one.institution), one.name) for one in network.institutions],
+        [_Validator(Hex32(one.key), Hex16(one.institution)) for one in body.validators],
+        body.proof,
+    )
+    write_new(path, msgspec.json.format(encode_json(file), indent=2) + b"\n")
+
+
+def read(path: Path) -> Recognise:
+    """Read a description. Raises Refused `federation.bad_description` or `cli.*`."""
+    try:
+        file = decode_json(read_given(path, FILE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf"), _File)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise BAD_DESCRIPTION(f"{path}: {error}") from None
+    institutions = [RemoteInstitution(bytes(one.id), one.name) for one in file.institutions]
+    network = RemoteNetwork(bytes(file.chain_id), file.name, file.country, file.addresses, institutions)
+    validators = [Validator(bytes(one.key), bytes(one.institution)) for one in file.validators]
+    return validated(Recognise(network, validators, file.proof))

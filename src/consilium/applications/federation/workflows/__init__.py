@@ -1,0 +1,1 @@
+"""Tasks of the federation application that combine its client, formats and database."""

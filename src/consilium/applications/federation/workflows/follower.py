@@ -1,0 +1,94 @@
+"""The node job that follows the linked networks' headers, and reports the links that need attention."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+from consilium.appkit import NodeContext
+from consilium.applications.federation import contract
+from consilium.applications.federation.client import proofs
+from consilium.applications.federation.contract import links
+from consilium.applications.federation.errors import EXPIRING, UNREACHABLE
+from consilium.client import RpcClient, operation
+from consilium.contracts.api import DAY_MS
+from consilium.ledger.api import OK, Refused, ValidatorSet, light_client
+
+REFRESH_MS: Final = DAY_MS
+"""If nothing else has changed, a header is submitted once the trusted one is this old."""
+WARNING_MS: Final = 30 * DAY_MS
+ADDRESS_TIMEOUT_S: Final = 10.0
+
+
+async def run(context: NodeContext) -> list[Refused]:
+    """Follow every link, and return the problems."""
+    current = await asyncio.to_thread(links.current, context.state())
+    found = await asyncio.gather(*(_problems(link, context) for link in current))
+    return [problem for problems in found for problem in problems]
+
+
+def require_lasting(link: links.Link, time_ms: int) -> None:
+    """Check that a link is trusted, and does not lapse within WARNING_MS."""
+    left_ms = links.require_trusted(link, time_ms).expires_ms - time_ms
+    if left_ms < WARNING_MS:
+        raise EXPIRING(f"trust in {link.network.name} lapses in {left_ms // DAY_MS} days")
+
+
+async def _problems(link: links.Link, context: NodeContext) -> list[Refused]:
+    problems = []
+    try:
+        links.require_trusted(link, context.clock_ms())
+    except Refused as refusal:
+        return [refusal]
+    try:
+        if context.submit is not None:
+            await _follow(link, context)
+    except Refused as refusal:
+        problems.append(Refused(refusal.code, f"{link.network.name}: {refusal.words}", refusal.entry))
+    followed = await asyncio.to_thread(links.LINKS.get, context.state(), link.network.chain_id)
+    try:
+        require_lasting(followed or link, context.clock_ms())
+    except Refused as refusal:
+        problems.insert(0, refusal)
+    return problems
+
+
+async def _follow(link: links.Link, context: NodeContext) -> None:
+    proof = await _newest(link, context)
+    header, version = proof.header, contract.proved_version(proof)
+    has_changed = version != link.version or header.validators_hash != ValidatorSet(link.validators).hash
+    if context.submit is not None and (has_changed or header.time_ms >= link.time_ms + REFRESH_MS):
+        for step in await asyncio.to_thread(proofs.follow_steps, proof):
+            code = await context.submit(operation("federation.follow", step))
+            if code not in (OK, links.STALE_HEADER.code):  # If it is stale, another node was faster.
+                raise Refused(code, f"the ledger did not accept the header at height {header.height}")
+    if version not in links.SUPPORTED_VERSIONS:
+        raise links.UNSUPPORTED_VERSION(f"it runs protocol version {version}")
+
+
+async def _newest(link: links.Link, context: NodeContext) -> light_client.ChainProof:
+    """Ask all of a link's addresses, so that one that lags or lies cannot hide a validator set change."""
+
+    async def ask(address: str) -> light_client.ChainProof | Refused:
+        try:
+            return await _ask(address, link, context.clock_ms())
+        except Refused as refusal:
+            return refusal
+
+    answers = await asyncio.gather(*map(ask, link.network.addresses))
+    valid = [one for one in answers if not isinstance(one, Refused)]
+    if not valid:
+        raise next(one for one in answers if isinstance(one, Refused))
+    return max(valid, key=lambda one: one.header.height)
+
+
+async def _ask(address: str, link: links.Link, time_ms: int) -> light_client.ChainProof:
+    try:
+        async with asyncio.timeout(ADDRESS_TIMEOUT_S), RpcClient(address) as remote:
+            return await proofs.newer_header(remote, link, time_ms)
+    except TimeoutError:
+        raise UNREACHABLE(f"{address} did not answer within {ADDRESS_TIMEOUT_S:g} s") from None
+    except Refused as refusal:
+        if refusal.code.startswith(f"{links.NAME}."):
+            raise
+        raise UNREACHABLE(f"{address}: {refusal}") from None

@@ -1,1 +1,0 @@
-"""The operations that import, read and share a genome on a network."""

@@ -1,0 +1,172 @@
+"""Threads and their messages. Callers decide who may read a thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Final
+
+import msgspec
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from consilium.applications.messages.database import files, notifications, teams
+from consilium.applications.messages.database.schema import MESSAGES, THREADS
+from consilium.applications.messages.errors import ALREADY_SENT, RATE_LIMITED, UNKNOWN_THREAD
+from consilium.applications.messages.model import (
+    FILES_BYTES_MAX,
+    Attachment,
+    Draft,
+    FileReference,
+    Message,
+    Thread,
+    Writer,
+    attachment_of,
+    require_sizes,
+)
+from consilium.contracts.api import DAY_MS
+from consilium.database import DatabaseTransaction
+
+STAFF: Final = "staff"
+HOUR_MS: Final = DAY_MS // 24
+MESSAGES_PER_HOUR_MAX: Final = 10
+MESSAGES_PER_DAY_MAX: Final = 30
+FILES_PER_DAY_BYTES_MAX: Final = 5 * FILES_BYTES_MAX
+"""The rate limits apply to each writer and patient, at each institution."""
+THREAD_MESSAGES_MAX: Final = 400
+"""A thread of this length still fits in one relayed response."""
+
+
+def get(transaction: DatabaseTransaction, thread: str) -> Thread:
+    """Return a thread. Raises Refused `messages.unknown_thread`."""
+    if (row := transaction.execute(THREADS.select().where(THREADS.c.id == thread)).first()) is None:
+        raise UNKNOWN_THREAD(thread)
+    return transaction.unpack(row.thread, Thread)
+
+
+def save(transaction: DatabaseTransaction, thread: Thread) -> Thread:
+    """Store a thread, and return it."""
+    patient = transaction.database.patient_ref(bytes.fromhex(thread.patient))
+    row = {"id": thread.id, "team": thread.team, "is_done": thread.is_done, "updated_ms": thread.updated_ms}
+    transaction.upsert(THREADS, row | {"patient": patient, "thread": transaction.pack(patient, thread)})
+    return thread
+
+
+def of_patient(transaction: DatabaseTransaction, patient: bytes) -> list[Thread]:
+    """Return a patient's threads, newest first."""
+    found = (transaction.unpack(row.thread, Thread) for row in transaction.rows_of(THREADS, patient))
+    return sorted(found, key=lambda one: -one.updated_ms)
+
+
+def of_teams(
+    transaction: DatabaseTransaction, ids: Collection[str], limit: int, *, is_done: bool
+) -> list[Thread]:
+    """Return the open threads that have waited longest, or the finished ones that are newest."""
+    order = THREADS.c.updated_ms.desc() if is_done else THREADS.c.updated_ms.asc()
+    query = THREADS.select().where(THREADS.c.is_done == is_done, THREADS.c.team.in_(ids))
+    rows = transaction.execute(query.order_by(order).limit(limit)).all()
+    return [transaction.unpack(row.thread, Thread) for row in rows]
+
+
+def messages_of(transaction: DatabaseTransaction, thread: Thread) -> list[Message]:
+    """Return a thread's messages, oldest first."""
+    pages = transaction.pages(MESSAGES, MESSAGES.c.thread == thread.id)
+    return [transaction.unpack(row.message, Message) for page in pages for row in page]
+
+
+def mark_filed(transaction: DatabaseTransaction, thread: Thread, message: Message, reference: str) -> None:
+    """Record a message's reference in the chart. Raises Refused `messages.unknown_thread` after an erasure."""
+    patient = transaction.database.patient_ref(bytes.fromhex(get(transaction, thread.id).patient))
+    update = MESSAGES.update().where(MESSAGES.c.thread == thread.id, MESSAGES.c.number == message.number)
+    transaction.execute(
+        update.values(message=transaction.pack(patient, replace(message, filed_as=reference)))
+    )
+
+
+def send(
+    transaction: DatabaseTransaction,
+    patient: bytes,
+    writer: Writer,
+    draft: Draft,
+    content_of: Callable[[FileReference], bytes],
+    time_ms: int,
+) -> Thread:
+    """Store a message, unless this writer has already sent it, and return its thread.
+
+    Raises Refused `messages.*`.
+    """
+    lookup = transaction.database.lookup
+    row = {
+        "key": lookup("messages.message", patient, writer.id, draft.id),
+        "draft": lookup("messages.draft", patient, msgspec.json.encode(replace(draft, name=""))),
+        "sender": lookup("messages.sender", patient, writer.id),
+    }
+    if earlier := transaction.execute(MESSAGES.select().where(MESSAGES.c.key == row["key"])).first():
+        if earlier.draft != row["draft"]:
+            raise ALREADY_SENT(draft.id)
+        return get(transaction, earlier.thread)
+    thread = _thread_for(transaction, patient, writer, draft, row["key"][:16].hex())
+    require_sizes(draft.files)
+    file_bytes = sum(one.size for one in draft.files)
+    _require_rate(transaction, row["sender"], file_bytes, time_ms)
+    attachments = _attach(transaction, thread, draft.files, content_of)
+    message = Message(draft.id, thread.count + 1, time_ms, writer, draft.text, attachments)
+    ref = transaction.database.patient_ref(patient)
+    position = {"thread": thread.id, "number": message.number, "sent_ms": time_ms, "file_bytes": file_bytes}
+    transaction.insert(
+        MESSAGES, {**row, **position, "patient": ref, "message": transaction.pack(ref, message)}
+    )
+    thread = replace(thread, count=message.number, updated_ms=time_ms)
+    if writer.capacity != STAFF:
+        return save(transaction, replace(thread, is_done=False))
+    notifications.queue(transaction, patient, thread.id, time_ms)
+    return save(transaction, replace(thread, last_reply=message.number, handler=thread.handler or writer))
+
+
+def _thread_for(
+    transaction: DatabaseTransaction, patient: bytes, writer: Writer, draft: Draft, new_id: str
+) -> Thread:
+    if (opening := draft.opening) is None:
+        thread = get(transaction, draft.thread or "")
+        if thread.count >= THREAD_MESSAGES_MAX:
+            raise RATE_LIMITED(f"this conversation has {thread.count} messages; start a new one")
+        return thread
+    teams.require_open(transaction, opening.team)
+    return Thread(
+        id=new_id,
+        patient=patient.hex(),
+        team=opening.team,
+        subject=opening.subject,
+        medication=opening.medication,
+        is_shared=opening.is_shared,
+        representative=None if writer.capacity in (STAFF, "patient") else writer,
+    )
+
+
+def _require_rate(transaction: DatabaseTransaction, sender: bytes, file_bytes: int, time_ms: int) -> None:
+    query = sa.select(MESSAGES.c.sent_ms, MESSAGES.c.file_bytes)
+    today = transaction.execute(
+        query.where(MESSAGES.c.sender == sender, MESSAGES.c.sent_ms > time_ms - DAY_MS)
+    ).all()
+    in_last_hour = sum(one.sent_ms > time_ms - HOUR_MS for one in today)
+    if in_last_hour >= MESSAGES_PER_HOUR_MAX or len(today) >= MESSAGES_PER_DAY_MAX:
+        raise RATE_LIMITED(
+            f"the limits are {MESSAGES_PER_HOUR_MAX} messages an hour and {MESSAGES_PER_DAY_MAX} a day"
+        )
+    if file_bytes + sum(one.file_bytes for one in today) > FILES_PER_DAY_BYTES_MAX:
+        raise RATE_LIMITED(f"the limit for attachments is {FILES_PER_DAY_BYTES_MAX} bytes a day")
+
+
+def _attach(
+    transaction: DatabaseTransaction,
+    thread: Thread,
+    announced: tuple[FileReference, ...],
+    content_of: Callable[[FileReference], bytes],
+) -> tuple[Attachment, ...]:
+    contents: dict[tuple[str, int], bytes] = {}
+    attachments = []
+    for file in announced:
+        if (key := (file.sha256, file.size)) not in contents:
+            contents[key] = content_of(file)
+        attachments.append(attachment_of(file, contents[key]))
+        files.put(transaction, thread, file.sha256, contents[key])
+    return tuple(attachments)

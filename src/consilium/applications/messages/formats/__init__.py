@@ -1,0 +1,1 @@
+"""The files that the messages application reads and writes."""

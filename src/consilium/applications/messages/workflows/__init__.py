@@ -1,0 +1,1 @@
+"""Tasks of the messages application that combine its client, formats and database."""

@@ -1,0 +1,94 @@
+"""The prescription application's data in `consilium demo`: a pharmacist, and prescriptions to dispense."""
+
+from __future__ import annotations
+
+import asyncio
+from decimal import Decimal
+from typing import Final
+
+from consilium.appkit import DemoNetwork, DemoPatient, DemoRole, DemoSite
+from consilium.applications.prescription import client, contract
+from consilium.applications.prescription.client import SlipStatus
+from consilium.applications.prescription.demo import alerts as demo_alerts
+from consilium.applications.prescription.formats import orders
+from consilium.applications.prescription.formats.typed_orders import Amount, Order
+from consilium.applications.prescription.model import permits
+from consilium.contracts.api import DAY_MS
+from consilium.formats import strict
+
+ROLES: Final = (
+    DemoRole(
+        name="pharmacist",
+        title={"en": "Pharmacist", "de": "Apotheker"},
+        description={
+            "en": "Scan a prescription and a pack, and dispense the medication.",
+            "de": "Scannen Sie ein Rezept und eine Packung, und geben Sie das Arzneimittel ab.",
+        },
+        person="Omar Haddad",
+        site=DemoSite.PHARMACY,
+        page="fill",
+        staff_roles=("prescription.pharmacist",),
+    ),
+)
+VALID_DAYS: Final = 28
+PRESCRIPTIONS: Final = (
+    (0, "Amoxicillin 500 mg", 20, "capsules", "Take one capsule three times a day."),
+    (0, "Ramipril 5 mg", 28, "tablets", "Take one tablet every morning."),
+    (1, "Atorvastatin 20 mg", 28, "tablets", "Take one tablet every evening."),
+    (3, "Metformin 500 mg", 56, "tablets", "Take one tablet twice a day with meals."),
+    (4, "Levothyroxine 50 micrograms", 28, "tablets", "Take one tablet before breakfast."),
+)
+"""The patient's index, the medication, the quantity, its unit and the directions."""
+
+
+async def seed(demo: DemoNetwork) -> None:
+    """Issue the prescriptions. The visitor's patient keeps hers, and the others order theirs at the pharmacy."""
+    await asyncio.gather(_accredit(demo), demo_alerts.seed(demo))
+    issued = await asyncio.gather(*(_issue(demo, demo.patients[one[0]], *one[1:]) for one in PRESCRIPTIONS))
+    own = []
+    for (index, medication, *_), status in zip(PRESCRIPTIONS, issued, strict=True):
+        if index == 0:
+            own.append({"code": status.slip.code, "seen": 0, "medicine": medication})
+            name = demo.patients[0].name
+            label = {"en": f"Prescription: {medication} for {name}", "de": f"Rezept: {medication} für {name}"}
+            demo.show_code("pharmacist", label, status.slip.code)
+        else:
+            await _order(demo, status)
+    demo.keep(own)
+    if await demo.wait_for("supply"):
+        for code in demo.shared.get("supply.packs", ())[:2]:
+            label = {"en": "Pack: Amoxicillin 500 mg", "de": "Packung: Amoxicillin 500 mg"}
+            demo.show_code("pharmacist", label, code)
+
+
+async def _accredit(demo: DemoNetwork) -> None:
+    board = demo.session(DemoSite.INSURER)
+    until_ms = await board.tip_ms() + 365 * DAY_MS
+    subjects: list[tuple[bytes, contract.Task]] = [
+        (demo.session(DemoSite.HOSPITAL).identity, "prescribe"),
+        (demo.staff("doctor").wallet.identity, "prescribe"),
+        (demo.session(DemoSite.PHARMACY).identity, "dispense"),
+        (demo.staff("pharmacist").wallet.identity, "dispense"),
+    ]
+    await asyncio.gather(
+        demo.grant("doctor", "prescription.prescriber"),
+        *(client.accredit(board, subject, task, until_ms) for subject, task in subjects),
+    )
+
+
+async def _issue(
+    demo: DemoNetwork, patient: DemoPatient, medication: str, quantity: int, unit: str, directions: str
+) -> SlipStatus:
+    hospital, doctor = demo.session(DemoSite.HOSPITAL), demo.staff("doctor")
+    order = Order(medication, None, Amount(Decimal(quantity), unit), 0, 0, patient.name, directions, True)
+    until_ms = await hospital.tip_ms() + VALID_DAYS * DAY_MS
+    with strict.collect():  # The demo has no drug table, and does not need a warning about that.
+        ((prescription, limits, _),) = await orders.ordered(hospital, order, doctor.name, until_ms, None)
+    return await client.issue(hospital, doctor.wallet, prescription, limits)
+
+
+async def _order(demo: DemoNetwork, status: SlipStatus) -> None:
+    """Send the pharmacy a patient's permit, so that the prescription appears on its worklist."""
+    pharmacy = demo.session(DemoSite.PHARMACY)
+    permit = permits.write(await client.allow(pharmacy, status, pharmacy.identity, status.state.until_ms))
+    await demo.request("pharmacist", "POST", "/staff/desk/prescription/order", {"permit": permit.decode()})

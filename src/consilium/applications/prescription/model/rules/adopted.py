@@ -1,0 +1,55 @@
+"""Select a network's prescribing rules: the file that its members adopted, or else the built-in one."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from consilium.applications.prescription.errors import BAD_RULES
+from consilium.applications.prescription.model.rules import form
+from consilium.applications.prescription.model.rules.form import Rules
+from consilium.client import RpcClient, published_documents as documents
+from consilium.ledger.api import Refused
+
+ALIASES: Final = {"UK": "GB", "": form.PLAIN, "ANY": form.PLAIN}
+NONE: Final = frozenset({"documents.not_adopted", "documents.unknown", "documents.withdrawn"})
+
+
+@dataclass(frozen=True, slots=True)
+class InForce:
+    """A set of rules with a description of their origin. `document` is the digest of the adopted file."""
+
+    rules: Rules
+    source: str
+    document: bytes | None = None
+
+
+def rules_of(country: str) -> Rules:
+    """Return the built-in rules for a country code such as `DE`, or the general rules if there are none."""
+    name = country.strip().upper()
+    known = form.shipped()
+    return known.get(ALIASES.get(name, name), known[form.PLAIN])
+
+
+async def rules_in_force(rpc: RpcClient, country: str) -> InForce:
+    """Return the network's rules for a country, adopted under a name such as `prescription.de` and verified by digest.
+
+    Raises Refused `prescription.bad_rules` if the adopted file cannot be read, because adopted rules must never be
+    silently ignored.
+    """
+    shipped = rules_of(country)
+    wanted = country.strip().upper()
+    wanted = ALIASES.get(wanted, wanted)
+    name = f"prescription.{wanted.lower()}"
+    try:
+        digest, about, content = await documents.fetch_adopted(rpc, name)
+    except Refused as refusal:
+        if refusal.code not in NONE:
+            raise
+        return InForce(shipped, f"{shipped.title}: built in, because the network has not adopted {name}")
+    rules = form.read(content)
+    if rules.country != wanted:
+        raise BAD_RULES(f"{name} has the rules of {rules.country}")
+    return InForce(
+        rules, f"{rules.title}: {name}, version {about.version}, as the network adopted it", digest
+    )

@@ -1,0 +1,146 @@
+"""Hand a managed account to the patient's device.
+
+A new account holds nothing to steal, so reception hands it over immediately. For any other account, the institution
+proposes the device's key as a recovery, and hands the account over once a second institution has approved that key.
+There is no waiting period, because the patient has no key with which to veto. Meanwhile, the encrypted claim is a
+deposit at the institution's own node, where an erasure reaches it.
+"""
+
+from __future__ import annotations
+
+import base64
+from contextlib import suppress
+from itertools import count
+from typing import Final
+
+import msgspec
+
+from consilium.appkit import Context, JobContext, Request, Response, managed_session
+from consilium.applications.recovery import client, contract
+from consilium.applications.recovery.errors import HAS_GUARDIAN, HAS_OWN_KEY
+from consilium.applications.recovery.routes.patients import Id, account_of, is_new, require_own_patient
+from consilium.applications.recovery.routes.recoveries import open_recoveries
+from consilium.client import Session, deposits, handover, own_id
+from consilium.contracts.api import representation
+from consilium.ledger.api import Refused
+
+APPLICATION: Final = "reception"
+CLAIM_LIFETIME_MS: Final = contract.LIFETIME_MS + 24 * 60 * 60 * 1000
+RETRY_PAUSE_MS: Final = 30_000
+FINAL_ERRORS: Final = ("death.", "identity.", "records.", "recovery.", "sealing.", "takeover.")
+"""The prefixes of the errors after which a claim cannot succeed, so that the patient needs a new code."""
+
+
+class Handover(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The claim that the patient's device has encrypted for the institution."""
+
+    patient: Id
+    sealed: bytes
+
+
+class Enrolment(msgspec.Struct, frozen=True):
+    """Whether the device has the account. Otherwise a second institution must approve its key first."""
+
+    is_complete: bool
+
+
+async def hand_over(context: Context, request: Request) -> Response:
+    """Give a new account to the patient's device, or ask for a second institution's approval. This is idempotent."""
+    patient = await require_own_patient(context, request.value.patient)
+    session = context.session
+    claim = handover.open_claim(session, request.value.sealed)
+    if bytes(claim.patient) != patient:
+        raise Refused("identity.bad_proof", "the claim is for another patient")
+    is_complete = claim.key in (await session.identity_of(patient)).keys
+    if not is_complete:
+        if (managed := await managed_session(context, patient)) is None:
+            raise HAS_OWN_KEY()
+        await _require_no_guardian(managed)
+        if is_complete := await is_new(session, patient):
+            with suppress(Refused):  # The device repeats the backup at each login until it succeeds.
+                await client.back_up(managed)
+            await handover.hand_over(managed, claim)
+        else:
+            await _propose(session, managed, claim, request.value.sealed)
+    return Response(Enrolment(is_complete), patients=[patient])
+
+
+async def advance(context: JobContext) -> None:
+    """Back up the categories of managed accounts that have an open recovery, and complete the approved claims."""
+    now_ms = context.session.clock_ms
+    earlier: dict[tuple[bytes, int | None], int | None] = context.state.get("enrolments", {})
+    # For each stage of an open proposal, this holds the time of the next attempt, or None if nothing is left to do.
+    attempts = {}
+    for patient, one in await open_recoveries(context):
+        stage = (one.key, one.ready_ms)
+        attempts[stage] = due_ms = earlier.get(stage, 0)
+        if due_ms is not None and due_ms <= now_ms:
+            attempts[stage] = now_ms + RETRY_PAUSE_MS
+            with suppress(Refused):
+                await _advance(context, patient, one)
+                attempts[stage] = None
+    context.state["enrolments"] = attempts
+
+
+async def _advance(context: JobContext, patient: bytes, proposal: contract.Recovery) -> None:
+    session, key = context.session, proposal.key
+    is_approved = proposal.proposer == session.identity and proposal.ready_ms is not None
+    if (managed := await managed_session(context, patient)) is None:
+        if is_approved and key in (await session.identity_of(patient)).keys:
+            await client.cancel(session, patient, key)  # An earlier attempt stopped after the handover.
+        return
+    sealed = await _load_claim(session.identity, managed, key) if is_approved else b""
+    if not sealed:
+        await client.back_up(managed)
+        return
+    with suppress(Refused):
+        await client.back_up(managed)
+    try:
+        await _require_no_guardian(managed)
+        await handover.hand_over(managed, handover.open_claim(session, sealed))
+    except Refused as refusal:
+        if not refusal.code.startswith(FINAL_ERRORS):
+            raise
+    await client.cancel(session, patient, key)
+
+
+async def _require_no_guardian(managed: Session) -> None:
+    account = await account_of(managed, managed.identity)
+    if representation.current(account, representation.GUARDIAN, await managed.tip_ms()):
+        raise HAS_GUARDIAN()
+
+
+async def _propose(session: Session, managed: Session, claim: handover.Claim, sealed: bytes) -> None:
+    """Store the claim and propose its key, in place of the institution's earlier proposal."""
+    patient, key = managed.identity, bytes(claim.key)
+    for one in await client.proposals(session, patient):
+        if one.proposer == session.identity:
+            if one.key == key:
+                return
+            await client.cancel(session, patient, one.key)
+    text, until_ms = base64.b64encode(sealed).decode(), session.clock_ms + CLAIM_LIFETIME_MS
+    for index, start in enumerate(range(0, len(text), deposits.TEXT_CHARS_MAX)):
+        reference = own_id(managed.wallet, "claim piece", bytes([index]))
+        piece = text[start : start + deposits.TEXT_CHARS_MAX]
+        part = deposits.Deposit(
+            patient, APPLICATION, reference, _ticket(managed, key, index), piece, until_ms
+        )
+        if not await deposits.store(managed, session.identity, part):
+            raise Refused("rpc.unreachable", "the institution has no validator that can store the claim")
+    proposal = contract.ProposeRecovery(patient, key, bytes(claim.encryption_key), bytes(claim.proof))
+    await client.propose(session, proposal)
+
+
+async def _load_claim(institution: bytes, managed: Session, key: bytes) -> bytes:
+    """Return the stored claim for a key. It is empty if the proposal is an ordinary recovery."""
+    pieces = []
+    for index in count():
+        piece = await deposits.resolve(managed, institution, deposits.pointer(_ticket(managed, key, index)))
+        if piece is None:
+            break
+        pieces.append(piece)
+    return base64.b64decode("".join(pieces))
+
+
+def _ticket(managed: Session, key: bytes, index: int) -> bytes:
+    return own_id(managed.wallet, "claim ticket", key, bytes([index]))

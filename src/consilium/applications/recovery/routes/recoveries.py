@@ -1,0 +1,160 @@
+"""Start, approve and cancel recoveries in the institution's name, and complete them after the waiting period.
+
+The ledger holds all of their state. The gateway only remembers which patients may have an open recovery.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass, field
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, JobContext, Request, Response, RouteError, managed_session
+from consilium.applications.recovery import client, contract
+from consilium.applications.recovery.errors import NOT_ENROLLED, WRONG_NUMBER
+from consilium.applications.recovery.routes.patients import Id, require_own_patient
+from consilium.client import BEFORE_ALL, Cursor, RefusedByLedger, events_of
+
+NUMBER_DIGITS: Final = 12
+REFUSED_PAUSE_MS: Final = 60 * 60 * 1000
+CERTIFIED_WITHIN_MS: Final = 10 * 60 * 1000
+"""State trails its events, so a patient without a visible proposal is dropped only after this time."""
+
+Key = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+
+
+class Proposal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The public keys of the patient's new device, and its proof of possession."""
+
+    patient: Id
+    key: Key
+    encryption_key: Key
+    proof: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{128}\Z")]
+
+
+class Approval(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The approval number that the patient reads from their new device. It may contain spaces."""
+
+    patient: Id
+    number: Annotated[str, msgspec.Meta(max_length=4 * NUMBER_DIGITS)]
+
+
+class Cancellation(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The patient whose recovery the institution has started."""
+
+    patient: Id
+
+
+class Row(msgspec.Struct, frozen=True):
+    """An open recovery. Names are empty if this institution does not know them."""
+
+    patient: str
+    name: str
+    proposer: str
+    proposer_name: str
+    proposed_ms: int
+    ready_ms: int | None
+    is_ours: bool
+    is_approved: bool
+
+
+@dataclass(slots=True)
+class _Watch:
+    """The patients who may have an open recovery, each with the time of their latest proposal."""
+
+    after: Cursor = BEFORE_ALL
+    patients: dict[bytes, int] = field(default_factory=dict)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+def recovery_number(key: bytes) -> str:
+    """Return the digits by which the patient and an approver agree on a proposed key."""
+    return f"{int.from_bytes(key[:8], 'big') % 10**NUMBER_DIGITS:0{NUMBER_DIGITS}d}"
+
+
+async def open_recoveries(context: JobContext) -> list[tuple[bytes, contract.Recovery]]:
+    """Return the network's open proposals, each with its patient."""
+    watch: _Watch = context.state.setdefault("recoveries", _Watch())
+    session, found = context.session, []
+    async with watch.lock:
+        async for one in events_of(session.rpc, [contract.PROPOSED.name], None, watch.after):
+            watch.after, watch.patients[one.event.subjects[0]] = one.cursor, one.event.time_ms
+        for patient, proposed_ms in list(watch.patients.items()):
+            proposals = await client.proposals(session, patient)
+            found += [(patient, one) for one in proposals]
+            if not proposals and proposed_ms + CERTIFIED_WITHIN_MS < await session.tip_ms():
+                del watch.patients[patient]
+    return found
+
+
+async def worklist(context: Context, request: Request) -> Response:
+    """List the network's open recoveries."""
+    found, own = await open_recoveries(context), context.session.identity
+    shown = await context.visible({patient for patient, _ in found})
+    names = await context.names(shown)
+    rows = [
+        Row(
+            patient=patient.hex(),
+            name=names.get(patient, ""),
+            proposer=one.proposer.hex(),
+            proposer_name=context.institution_name(one.proposer),
+            proposed_ms=one.proposed_ms,
+            ready_ms=one.ready_ms,
+            is_ours=one.proposer == own,
+            is_approved=own in one.approved_by,
+        )
+        for patient, one in found
+        if patient in shown
+    ]
+    return Response(rows, patients=sorted(shown))
+
+
+async def start(context: Context, request: Request) -> Response:
+    """Propose the new device's key. It has no effect until a second party approves it."""
+    given: Proposal = request.value
+    patient = await require_own_patient(context, given.patient)
+    if await managed_session(context, patient) is not None:
+        raise NOT_ENROLLED()
+    key, encryption_key, proof = map(bytes.fromhex, (given.key, given.encryption_key, given.proof))
+    if all(one.key != key for one in await client.proposals(context.session, patient)):
+        await client.propose(context.session, contract.ProposeRecovery(patient, key, encryption_key, proof))
+    return Response(patients=[patient])
+
+
+async def approve(context: Context, request: Request) -> Response:
+    """Approve the recovery whose number the patient has read out."""
+    session, patient = context.session, bytes.fromhex(request.value.patient)
+    number = "".join(filter(str.isdigit, request.value.number))
+    matching = [one for one in await client.proposals(session, patient) if recovery_number(one.key) == number]
+    if len(matching) != 1:
+        raise RouteError(WRONG_NUMBER(), 422, field="number")
+    if session.identity not in matching[0].approved_by:
+        await client.approve(session, patient, matching[0].key)
+    return Response(patients=[patient])
+
+
+async def cancel(context: Context, request: Request) -> Response:
+    """Withdraw the institution's proposal, if it has one."""
+    session, patient = context.session, bytes.fromhex(request.value.patient)
+    for one in await client.proposals(session, patient):
+        if one.proposer == session.identity:
+            await client.cancel(session, patient, one.key)
+    return Response(patients=[patient])
+
+
+async def complete_due(context: JobContext) -> None:
+    """Complete the recoveries that this institution has approved and whose waiting period has ended."""
+    session = context.session
+    refused: dict[bytes, int] = context.state.get("refused", {})
+    refused = context.state["refused"] = {key: ms for key, ms in refused.items() if session.clock_ms < ms}
+    for patient, one in await open_recoveries(context):
+        if one.ready_ms is None or session.identity not in one.approved_by or one.key in refused:
+            continue
+        if one.ready_ms <= await session.tip_ms():
+            try:
+                await client.complete(session, patient, one.key)
+            except RefusedByLedger:
+                # Another institution or a veto came first, an approver has lost its standing, or the patient has died.
+                refused[one.key] = session.clock_ms + REFUSED_PAUSE_MS

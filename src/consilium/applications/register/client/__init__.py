@@ -1,0 +1,322 @@
+"""Client functions for the trial registry: operations and public queries.
+
+    (taken,) = await client.enter(session, readers.read([raw]))  # a new trial or a new version
+    closed = await client.commit(session, "protocol", pdf, taken.trial)
+    for known in await client.find(session.rpc, "NCT04523987"):
+        print(known.facts)
+
+Submitting a registration or file is idempotent, so an interrupted call can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import date
+from typing import Final
+
+from consilium.appkit import CONFLICT
+from consilium.applications.register import contract
+from consilium.applications.register.client import commitments, matching, queries
+from consilium.applications.register.client.matching import VersionAssignment
+from consilium.applications.register.client.publishing import TOGETHER_BYTES_MAX, VersionAllocator, submit
+from consilium.applications.register.client.queries import find as find, look as look, read as read
+from consilium.applications.register.contract import Paper
+from consilium.applications.register.errors import BAD_FILE
+from consilium.applications.register.formats import readers
+from consilium.applications.register.model import dates, registration
+from consilium.applications.register.model.registration import Registration
+from consilium.client import Committed, RefusedByLedger, Session, registry
+from consilium.contracts.api import MediaType
+from consilium.ledger.api import Operation, Refused
+
+TOGETHER_MAX: Final = 12
+"""The maximum number of registrations in one transaction."""
+CONFLICT_CODES: Final = frozenset({"documents.not_newer", "register.not_next"})
+"""The error codes for a conflict with a concurrent submission by the same institution."""
+JSON: Final[MediaType] = "application/json"
+
+
+@dataclass(frozen=True, slots=True)
+class Taken:
+    """The result of submitting a registration or file: its trial and version.
+
+    `done` is None if it was already recorded. `refusal` is set if it was rejected.
+    """
+
+    trial: bytes = b""
+    version: int = 0
+    done: Committed | None = None
+    refusal: Refused | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether this call recorded a new version."""
+        return self.done is not None
+
+
+@dataclass(frozen=True, slots=True)
+class Closed:
+    """A committed but unpublished version, with the 16-byte code that verifies its file.
+
+    `done` is None if it was already recorded.
+    """
+
+    trial: bytes
+    version: int
+    code: bytes
+    done: Committed | None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether this call recorded a new version."""
+        return self.done is not None
+
+
+# --- the owner's operations -------------------------------------------------------------------------------------------
+
+
+async def enter(
+    session: Session, registrations: Sequence[Registration], trial: bytes | None = None
+) -> list[Taken]:
+    """Register trials as their owner, accepting or rejecting each one independently.
+
+    A registration that matches one of this institution's trials by registry or sponsor number becomes a new version,
+    unless it is already recorded. A partial one removes nothing. If `trial` is given, all registrations are
+    versions of that trial.
+
+    Args:
+        registrations: The registrations.
+        trial: The id of an existing trial. None matches each registration by its numbers.
+
+    Returns:
+        One result for each registration, in order. A rejected one has its error in `refusal`.
+    """
+    taken: list[Taken] = []
+    for group in _groups(registrations):
+        taken += await _enter_together(session, group, trial)
+    return taken
+
+
+async def amend(session: Session, trial: bytes, paper: Paper, content: bytes, media_type: MediaType) -> Taken:
+    """Publish a protocol, analysis plan, consent form or registration as a trial's next version. Idempotent.
+
+    Args:
+        trial: The trial's id.
+        paper: The kind of document.
+        content: The file's content.
+        media_type: The file's media type.
+
+    Returns:
+        The trial and version. `done` is None if the file was already recorded.
+
+    Raises:
+        Refused: `register.*` or `documents.*`.
+    """
+    if paper == "registration":
+        return await _amend_registration(session, trial, content)
+
+    async def attempt() -> Taken:
+        (known,) = await look(session.rpc, [trial])
+        if same := commitments.versions_of(known, content):
+            return Taken(trial, same[0])
+        version = known.trial.versions + 1
+        operations = await _version_operations(
+            VersionAllocator(session), trial, version, paper, content, media_type=media_type
+        )
+        return Taken(trial, version, await submit(session, operations))
+
+    return await CONFLICT.call(attempt, *CONFLICT_CODES)
+
+
+async def commit(session: Session, paper: Paper, content: bytes, trial: bytes | None = None) -> Closed:
+    """Commit to a file, without publishing it, as the next version of `trial` or of a new trial.
+
+    Keep the file unchanged in order to publish it later.
+
+    Args:
+        paper: The kind of document.
+        content: The file's content.
+        trial: The trial's id. None creates a new trial.
+
+    Returns:
+        The trial, the version and the code that verifies the file. `done` is None if it was already committed.
+
+    Raises:
+        Refused: `register.*`, `identity.not_an_institution`, and as `Session.submit`.
+    """
+    operations: list[Operation] = []
+    versions = 0
+    own = trial or commitments.new_trial(session.wallet, session.identity, content)
+    code = commitments.code_of(session.wallet, own, content)
+    (entry,) = await queries.entries(session.rpc, contract.TRIALS, [(own,)])
+    if entry is not None or trial is not None:
+        (known,) = await look(session.rpc, [own])
+        if same := commitments.versions_of(known, content, code):
+            return Closed(own, same[0], code, None)
+        versions = known.trial.versions
+    else:
+        operations.append(registry.operation("register.enter", contract.Enter(own, [])))
+    body = contract.Commit(own, versions + 1, paper, commitments.commitment(own, code, content))
+    done = await session.submit([*operations, registry.operation("register.commit", body)], certified=True)
+    return Closed(own, versions + 1, code, done)
+
+
+async def open(
+    session: Session,
+    trial: bytes,
+    version: int,
+    content: bytes,
+    media_type: MediaType,
+    code: bytes | None = None,
+) -> Committed:
+    """Publish the file of a committed version.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+        content: The unchanged file that was committed to.
+        media_type: The file's media type.
+        code: The code from `commit`. It is needed unless this wallet made the commitment.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `register.other_file` before anything is sent, other `register.*` codes, or `documents.*`.
+    """
+    (known,) = await look(session.rpc, [trial])
+    said = known.said(version)
+    if not said.is_closed:
+        raise contract.OPEN_ALREADY(f"version {version}")
+    code = code or commitments.code_of(session.wallet, trial, content)
+    if commitments.commitment(trial, code, content) != said.version.commitment:
+        raise contract.OTHER_FILE(f"version {version}")
+    digest, operations = await VersionAllocator(session).publish(content, said.version.paper, media_type)
+    operations.append(
+        registry.operation("register.open", contract.Open(trial, version, digest, commitments.salt_of(code)))
+    )
+    found = queries.registration_of(content) if said.version.paper == "registration" else None
+    if found and (numbers := matching.added(known.trial.numbers, found)):
+        operations.append(registry.operation("register.enter", contract.Enter(trial, numbers)))
+    return await submit(session, operations)
+
+
+# --- an ethics committee's operations ---------------------------------------------------------------------------------
+
+
+async def approve(session: Session, trial: bytes, version: int, from_day: date) -> Committed:
+    """Record an ethics committee's approval of a version, valid from `from_day`.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+        from_day: The approval's start date.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `register.*`, `identity.not_an_institution`, and as `Session.submit`.
+    """
+    body = contract.Approve(trial, version, max(0, dates.number_of(from_day)))
+    return await session.act("register.approve", body, certified=True)
+
+
+async def revoke(session: Session, trial: bytes, version: int) -> Committed:
+    """Revoke an approval from now on; the history still shows it.
+
+    Args:
+        trial: The trial's id.
+        version: The version number, from 1.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `register.*`, and as `Session.submit`.
+    """
+    return await session.act("register.revoke", contract.Revoke(trial, version), certified=True)
+
+
+# --- internal ---------------------------------------------------------------------------------------------------------
+
+
+def _groups(registrations: Iterable[Registration]) -> Iterator[list[Registration]]:
+    """Split registrations into batches that each fit in one transaction."""
+    group: list[Registration] = []
+    size = 0
+    for one in registrations:
+        added = len(registration.written(one))
+        if group and (len(group) == TOGETHER_MAX or size + added > TOGETHER_BYTES_MAX):
+            yield group
+            group, size = [], 0
+        group.append(one)
+        size += added
+    if group:
+        yield group
+
+
+async def _amend_registration(session: Session, trial: bytes, content: bytes) -> Taken:
+    found = readers.read([content])
+    if len(found) != 1:
+        raise BAD_FILE(f"the file has {len(found)} registrations, but a version must have exactly one")
+    (taken,) = await enter(session, found, trial)
+    if taken.refusal is not None:
+        raise taken.refusal
+    return taken
+
+
+async def _enter_together(
+    session: Session, group: Sequence[Registration], trial: bytes | None
+) -> list[Taken]:
+    """Submit registrations in one transaction, and retry them individually if it is rejected."""
+
+    async def attempt() -> list[Taken]:
+        places = await matching.places(session.rpc, session.identity, group, trial)
+        desk = VersionAllocator(session)
+        found: list[VersionAssignment | Refused] = []
+        operations: list[Operation] = []
+        for one in group:
+            try:
+                registration.require_complete(one)
+            except Refused as refusal:
+                found.append(refusal)
+                continue
+            place = places.take(one, trial)
+            found.append(place)
+            operations += await _entered(desk, place, one) if place.is_new else []
+        done = await submit(session, operations) if operations else None
+        return [_taken(one, done) for one in found]
+
+    try:
+        return await (CONFLICT.call(attempt, *CONFLICT_CODES) if len(group) == 1 else attempt())
+    except RefusedByLedger as refusal:
+        if len(group) == 1:
+            return [Taken(refusal=refusal)]
+    return [each for one in group for each in await _enter_together(session, [one], trial)]
+
+
+def _taken(found: VersionAssignment | Refused, done: Committed | None) -> Taken:
+    if isinstance(found, Refused):
+        return Taken(refusal=found)
+    return Taken(found.trial, found.version, done if found.is_new else None)
+
+
+async def _entered(desk: VersionAllocator, place: VersionAssignment, found: Registration) -> list[Operation]:
+    content = registration.written(found)
+    said = await _version_operations(
+        desk, place.trial, place.version, "registration", content, media_type=JSON
+    )
+    if place.numbers is None:
+        return said
+    return [registry.operation("register.enter", contract.Enter(place.trial, place.numbers)), *said]
+
+
+async def _version_operations(
+    desk: VersionAllocator, trial: bytes, version: int, paper: Paper, content: bytes, *, media_type: MediaType
+) -> list[Operation]:
+    """Build the operations that publish a document and record it as a version."""
+    digest, operations = await desk.publish(content, paper, media_type)
+    body = contract.Amend(trial, version, paper, digest)
+    return [*operations, registry.operation("register.amend", body)]

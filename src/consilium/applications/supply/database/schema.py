@@ -1,0 +1,219 @@
+"""The tables of the supply application in the institution's database.
+
+They name no patient, so the institution's key encrypts each record. A lookup column holds either a keyed hash or a
+value that identifies no product: a lot's or shipment's id, a pack's number in its lot, a state or a time.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.applications.supply.database import records
+from consilium.database import DatabaseTransaction, StoreSchema
+
+if TYPE_CHECKING:
+    from alembic.operations import Operations
+
+SCHEMA: Final = StoreSchema("supply", legacy="consilium.applications.supply.database.legacy")
+
+_R = TypeVar("_R")
+
+
+class Collection(Generic[_R]):
+    """A table of encrypted records of one type.
+
+    Args:
+        name: The table's name within the store.
+        record: The type of its records.
+        key: The fields that identify a record.
+        indexes: The fields of each index.
+        hashed: The fields that queries use through keyed hashes.
+        plain: The column type of each other field that queries use.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        record: type[_R],
+        key: tuple[str, ...],
+        *indexes: tuple[str, ...],
+        hashed: tuple[str, ...] = (),
+        **plain: Any,
+    ) -> None:
+        self.name = name
+        self.key = key
+        self.hashed = hashed
+        self.plain = tuple(plain)
+        self.decoder: msgspec.msgpack.Decoder[tuple[int, _R]] = msgspec.msgpack.Decoder(tuple[int, record])  # type: ignore[valid-type]
+        """Decodes a record with the serial number that orders it."""
+        self.table = SCHEMA.table(
+            name,
+            sa.Column("key", sa.LargeBinary, primary_key=True),
+            *(sa.Column(field, sa.LargeBinary, nullable=False) for field in hashed),
+            *(sa.Column(field, kind, nullable=False) for field, kind in plain.items()),
+            sa.Column("record", sa.LargeBinary, nullable=False),
+            *(sa.Index(f"ix_supply_{name}_{fields[0]}", *fields) for fields in indexes),
+        )
+        self.select = sa.select(self.table.c.record)
+        self.select_one = self.select.where(self.table.c.key == sa.bindparam("key"))
+
+
+LOTS: Final = Collection(
+    "lots", records.Lot, ("id",), ("gtin",), ("until_ms",), hashed=("gtin",), until_ms=sa.BigInteger
+)
+PACKS: Final = Collection(
+    "packs",
+    records.Pack,
+    ("gtin", "serial"),
+    ("inside", "state"),
+    ("lot", "place"),
+    ("shipment", "state"),
+    ("state", "lot", "inside"),
+    hashed=("inside",),
+    lot=sa.LargeBinary,
+    place=sa.BigInteger,
+    state=sa.Text,
+    shipment=sa.LargeBinary,
+)
+CASES: Final = Collection(
+    "cases",
+    records.Case,
+    ("name",),
+    ("inside",),
+    ("shipment",),
+    hashed=("inside",),
+    shipment=sa.LargeBinary,
+    state=sa.Text,
+)
+AMOUNTS: Final = Collection(
+    "amounts",
+    records.PackQuantity,
+    ("lot", "state", "inside", "shipment"),
+    ("lot", "state"),
+    ("inside", "state"),
+    ("shipment", "state"),
+    ("state",),
+    hashed=("inside",),
+    lot=sa.LargeBinary,
+    state=sa.Text,
+    shipment=sa.LargeBinary,
+)
+SHIPMENTS: Final = Collection(
+    "shipments", records.Shipment, ("id",), ("is_mine", "is_read"), is_mine=sa.Boolean, is_read=sa.Boolean
+)
+TRANSFERS: Final = Collection(
+    "transfers",
+    records.Transfer,
+    ("shipment", "lot", "first"),
+    ("shipment",),
+    ("lot",),
+    shipment=sa.LargeBinary,
+    lot=sa.LargeBinary,
+)
+EVENTS: Final = Collection("events", records.RecordedEvent, ("id",), ("hash",), hashed=("hash",))
+EVENT_LOG: Final = Collection(
+    "event_log",
+    records.LoggedEvent,
+    ("id", "hash", "is_declaration"),
+    ("hash",),
+    ("sequence",),
+    ("event_ms", "sequence"),
+    ("recorded_ms", "sequence"),
+    hashed=("hash",),
+    is_declaration=sa.Boolean,
+    is_own=sa.Boolean,
+    sequence=sa.BigInteger,
+    event_ms=sa.BigInteger,
+    recorded_ms=sa.BigInteger,
+)
+PAGES: Final = Collection(
+    "pages",
+    records.ListedRange,
+    ("gtin", "number", "lot", "first"),
+    ("gtin", "number"),
+    ("lot",),
+    hashed=("gtin",),
+    number=sa.BigInteger,
+    lot=sa.LargeBinary,
+)
+NOTES: Final = Collection("notes", records.Note, ("name",))
+LETTERS: Final = Collection("letters", records.PendingPrivateData, ("place", "kind"))
+
+OWNER: Final = SCHEMA.table(
+    "owner", sa.Column("id", sa.Integer, primary_key=True), sa.Column("who", sa.LargeBinary, nullable=False)
+)
+REVISION: Final = SCHEMA.table(
+    "revision",
+    sa.Column("id", sa.Integer, primary_key=True),
+    sa.Column("number", sa.BigInteger, nullable=False),
+)
+"""A number that grows with every change to the collections. It also numbers their records."""
+PARTNERS: Final = SCHEMA.table(
+    "partners",
+    sa.Column("gln", sa.LargeBinary, primary_key=True),
+    sa.Column("who", sa.LargeBinary, nullable=False, index=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+PENDING: Final = SCHEMA.table(
+    "pending",
+    sa.Column("id", sa.LargeBinary, primary_key=True),
+    sa.Column("signed", sa.LargeBinary, nullable=False),
+)
+"""The signed transaction whose outcome is unknown."""
+UNDO: Final = SCHEMA.table(
+    "undo",
+    sa.Column("revision", sa.BigInteger, primary_key=True),
+    sa.Column("collection", sa.Text, primary_key=True),
+    sa.Column("records", sa.LargeBinary, nullable=False),
+)
+"""The records that were written and replaced since the pending transaction was signed."""
+EVENT_TERMS: Final = SCHEMA.table(
+    "event_terms",
+    sa.Column("term", sa.LargeBinary, primary_key=True),
+    sa.Column("sequence", sa.BigInteger, primary_key=True),
+    sa.Index("ix_supply_event_terms_sequence", "sequence"),
+)
+"""The search index of the event log. A term is the keyed hash of a field and its value."""
+EVENT_VALUES: Final = SCHEMA.table(
+    "event_values",
+    sa.Column("field", sa.Text, primary_key=True),
+    sa.Column("term", sa.LargeBinary, primary_key=True),
+    sa.Column("value", sa.LargeBinary, nullable=False),
+)
+"""The encrypted value of each term, for the lists of EPCs, business steps and locations."""
+CAPTURE_JOBS: Final = SCHEMA.table(
+    "capture_jobs",
+    sa.Column("id", sa.Text, primary_key=True),
+    sa.Column("sequence", sa.BigInteger, nullable=False, index=True),
+    sa.Column("created_ms", sa.BigInteger, nullable=False, index=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+NAMED_QUERIES: Final = SCHEMA.table(
+    "named_queries",
+    sa.Column("name", sa.LargeBinary, primary_key=True),
+    sa.Column("record", sa.LargeBinary, nullable=False),
+)
+NAMES: Final = SCHEMA.table(
+    "names",
+    sa.Column("code", sa.LargeBinary, primary_key=True),
+    sa.Column("name", sa.LargeBinary, nullable=False),
+)
+"""The encrypted name of each product and outside supplier, by the keyed hash of its GTIN or GLN."""
+
+
+@SCHEMA.migration
+def _add_event_log(operations: Operations, transaction: DatabaseTransaction) -> None:
+    for table in (EVENT_LOG.table, EVENT_TERMS, EVENT_VALUES, CAPTURE_JOBS, NAMED_QUERIES, NAMES):
+        table.create(transaction.connection)
+
+
+@SCHEMA.after_restore
+def _advise(transaction: DatabaseTransaction, _: bool) -> list[str]:
+    if transaction.execute(LOTS.select.limit(1)).first() is None:
+        return []
+    return [
+        "The supply inventory lacks the events since the backup. Compare `consilium supply stock` with your goods."
+    ]

@@ -1,0 +1,93 @@
+"""Count packs that are tracked by quantity: those without serial numbers, and those of lots in `sales` mode.
+
+Each pack of a `sales` lot is counted exactly once. It is part of a quantity (`loose`) until an event identifies it
+and ends its journey, as when it is sold, destroyed or set aside. It is then counted individually.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Final
+
+from consilium.applications.supply import contract
+from consilium.applications.supply.contract.packs import MORE_THAN_THERE
+from consilium.applications.supply.database.records import Pack, PackQuantity, State
+from consilium.applications.supply.errors import INSIDE_ANOTHER
+from consilium.contracts.api import Refusal
+
+if TYPE_CHECKING:
+    from consilium.applications.supply.database.unit_of_work import Inventory
+
+NOWHERE: Final = ""
+"""The value of `inside` for an item that is not in a case."""
+NO_SHIPMENT: Final = b""
+_AGAINST: Final[dict[State, Refusal]] = {
+    "aside": contract.SUSPECT,
+    "destroyed": contract.REMOVED,
+    "opened": contract.SOLD_ALREADY,
+    "sold": contract.SOLD_ALREADY,
+    "stolen": contract.STOLEN,
+    "suspect": contract.SUSPECT,
+    "used": contract.REMOVED,
+    "void": contract.REMOVED,
+}
+"""The error for each local pack state. The ledger cannot identify these packs, so the database must reject them."""
+
+
+def add(store: Inventory, some: PackQuantity) -> None:
+    """Add a quantity to the stock."""
+    known = store.amounts.get(*some[:4])
+    store.amounts.put(some._replace(packs=some.packs + (known.packs if known else 0)))
+
+
+def take(store: Inventory, some: PackQuantity) -> None:
+    """Subtract a quantity from the stock."""
+    known = store.amounts.get(*some[:4])
+    if known is not None and known.packs > some.packs:
+        store.amounts.put(known._replace(packs=known.packs - some.packs))
+    else:
+        store.amounts.delete(some)
+
+
+def quantities(store: Inventory, lot: bytes, states: Sequence[State]) -> list[PackQuantity]:
+    """Return a lot's quantities in any of the states, starting with those that are not in a case."""
+    found = [one for state in sorted(set(states)) for one in store.amounts.where(lot=lot, state=state)]
+    return sorted(found, key=lambda one: (one.inside, one.shipment))
+
+
+def is_counted_until_sold(store: Inventory, lot: bytes) -> bool:
+    """Return whether a lot's packs are tracked by quantity until they are sold."""
+    known = store.lots.get(lot)
+    return known is not None and known.told == "sales"
+
+
+def track_individually(store: Inventory, pack: Pack, states: Sequence[State], *, alone: bool) -> Pack:
+    """Start to track a pack by serial number, and subtract it from the stock that is tracked only by quantity.
+
+    The pack comes from a quantity of its lot in one of `states`. If `alone` is true, that quantity may be in a case.
+
+    Raises Refused `supply.more_than_there`, `supply.inside_another`, or the error for the pack's own state.
+    """
+    if pack.state in _AGAINST:
+        owner = store.owner()
+        raise _AGAINST[pack.state](owner.hex() if owner else pack.serial)
+    there = quantities(store, pack.lot, states)
+    if not there:
+        raise MORE_THAN_THERE(f"none of the lot of {pack.serial} is left")
+    some = there[0]._replace(packs=1)
+    if some.inside and not alone:
+        raise INSIDE_ANOTHER(f"{pack.serial} is in a case")
+    take(store, some)
+    pack = pack._replace(state=some.state, inside=some.inside, shipment=some.shipment)
+    store.packs.put(pack)
+    return pack
+
+
+def put_packs(store: Inventory, packs: Iterable[Pack]) -> None:
+    """Store changed packs. Merge those of `sales` lots back into their quantities if they can still be shipped."""
+    for pack in packs:
+        if pack.state in ("coming", "held", "sent") and is_counted_until_sold(store, pack.lot):
+            add(store, PackQuantity(pack.lot, pack.state, pack.inside, pack.shipment, 1))
+            store.packs.put(pack._replace(state="loose", inside=NOWHERE, shipment=NO_SHIPMENT))
+        else:
+            store.packs.put(pack)

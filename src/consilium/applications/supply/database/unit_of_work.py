@@ -1,0 +1,322 @@
+"""Read and change the inventory in memory, and write all changes in one short database transaction.
+
+Recording an event alternates between the inventory and the network. The institution has only one write transaction
+at a time, so the changes wait here until the ledger transaction is signed.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack
+from typing import Any, Final, Generic, TypeAlias, TypeVar
+
+import msgspec
+import sqlalchemy as sa
+
+from consilium.applications.supply.database import schema
+from consilium.database import Database, DatabaseTransaction
+from consilium.ledger.api import Refused
+
+KEYS_PER_QUERY: Final = 1_000
+
+_R = TypeVar("_R")
+_T = TypeVar("_T")
+Key: TypeAlias = tuple[Any, ...]
+Numbered: TypeAlias = tuple[int, _R]
+"""A record and the serial number that it received when it was first stored."""
+
+
+class Records(Generic[_R]):
+    """One collection as it will be after the unit's changes. Queries return records oldest first."""
+
+    def __init__(self, unit: Inventory, collection: schema.Collection[_R]) -> None:
+        self.collection = collection
+        self._unit = unit
+        self._stored: dict[Key, Numbered[_R] | None] = {}
+        self._results: dict[Key, list[Key]] = {}
+        self._changed: dict[Key, Numbered[_R] | None] = {}
+        self._at_savepoint: dict[Key, Numbered[_R] | None] = {}
+        self._indexes: dict[str, dict[object, set[Key]]] = {}
+        """For each queried field, the changed records that have or once had each value."""
+        self._hashes: dict[tuple[str, str], bytes] = {}
+
+    def get(self, *key: object) -> _R | None:
+        """Return the record with a key, or None."""
+        found = self._current(key)
+        return None if found is None else found[1]
+
+    def require(self, *key: object) -> _R:
+        """Return a record that another record refers to. Raises Refused `database.damaged` if it is missing."""
+        if (found := self.get(*key)) is None:
+            raise Refused("database.damaged", f"a record is missing from {self.collection.table.name}")
+        return found
+
+    def get_many(self, keys: Iterable[Key]) -> list[_R]:
+        """Return those of the records that exist, with few queries."""
+        wanted = list(keys)
+        unread = [key for key in wanted if key not in self._stored]
+        if len(unread) > 1:
+            for start in range(0, len(unread), KEYS_PER_QUERY):
+                part = unread[start : start + KEYS_PER_QUERY]
+                self._read(
+                    self.collection.select.where(
+                        self.collection.table.c.key.in_([self.key_hash(key) for key in part])
+                    )
+                )
+                for key in part:
+                    self._stored.setdefault(key, None)
+        return [found[1] for found in map(self._current, wanted) if found is not None]
+
+    def where(self, **conditions: Any) -> list[_R]:
+        """Return the records whose fields have these values, or lie in these ranges. Name the most selective first."""
+        query = tuple(conditions.items())
+        if query not in self._results:
+            self._results[query] = self._read(
+                self.collection.select.where(*(self._sql(*one) for one in query))
+            )
+        keys = {*self._results[query], *self._changed_candidates(query)}
+        found = [one for one in map(self._current, keys) if one is not None and _matches(one[1], query)]
+        return [record for _, record in sorted(found, key=lambda one: one[0])]
+
+    def put(self, record: _R) -> None:
+        """Insert a record, or replace the one with its key."""
+        key = self.key_of(record)
+        known = self._current(key)
+        self._change(key, (self._unit.next_number() if known is None else known[0], record))
+
+    def put_many(self, records: Iterable[_R]) -> None:
+        """Insert or replace records, with few queries."""
+        listed = list(records)
+        self.get_many(map(self.key_of, listed))
+        for record in listed:
+            self.put(record)
+
+    def delete(self, record: _R) -> None:
+        """Delete the record with this record's key, if there is one."""
+        self._change(self.key_of(record), None)
+
+    def key_of(self, record: _R) -> Key:
+        """Return the fields that identify a record."""
+        return tuple(getattr(record, field) for field in self.collection.key)
+
+    def key_hash(self, key: Key) -> bytes:
+        """Return the primary key of a record's row."""
+        return self._unit.database.lookup(f"supply.{self.collection.name}", *key)
+
+    def savepoint(self) -> None:
+        """Make the current state the one that `roll_back` restores."""
+        self._at_savepoint.clear()
+
+    def roll_back(self) -> None:
+        """Undo the changes since the savepoint."""
+        for key, numbered in self._at_savepoint.items():
+            self._set(key, numbered)
+        self._at_savepoint.clear()
+
+    def changes(self) -> tuple[list[dict[str, Any]], list[dict[str, bytes]]]:
+        """Return the encrypted rows to write, and the keys of the rows to delete."""
+        written, deleted = [], []
+        for key, numbered in self._differences():
+            if numbered is None:
+                deleted.append({"old_key": self.key_hash(key)})
+            else:
+                written.append(self.row_of(numbered))
+        return written, deleted
+
+    def row_of(self, numbered: Numbered[_R]) -> dict[str, Any]:
+        """Return a record's encrypted row."""
+        record = numbered[1]
+        row = {field: getattr(record, field) for field in self.collection.plain}
+        row |= {field: self._hash(field, getattr(record, field)) for field in self.collection.hashed}
+        row["key"] = self.key_hash(self.key_of(record))
+        row["record"] = self._unit.transaction().pack(None, numbered)
+        return row
+
+    def undo_record(self) -> tuple[list[Numbered[_R]], list[Numbered[_R]]]:
+        """Return the records that the changes insert, and the earlier versions of those that they replace or delete."""
+        pairs = [(self._stored[key], numbered) for key, numbered in self._differences()]
+        inserted = [after for before, after in pairs if before is None and after is not None]
+        return inserted, [before for before, _ in pairs if before is not None]
+
+    def undo(self, encoded: bytes) -> None:
+        """Reverse the changes that an encoded `undo_record` describes."""
+        parts = msgspec.msgpack.decode(encoded, type=list[list[msgspec.Raw]])
+        inserted, earlier = ([self.collection.decoder.decode(one) for one in part] for part in parts)
+        self.get_many(self.key_of(record) for _, record in inserted + earlier)
+        for _, record in inserted:
+            self.delete(record)
+        for numbered in earlier:
+            self._change(self.key_of(numbered[1]), numbered)
+
+    def _differences(self) -> Iterator[tuple[Key, Numbered[_R] | None]]:
+        return ((key, one) for key, one in self._changed.items() if one != self._stored[key])
+
+    def _current(self, key: Key) -> Numbered[_R] | None:
+        if key in self._changed:
+            return self._changed[key]
+        if key not in self._stored:
+            self._read(self.collection.select_one, {"key": self.key_hash(key)})
+        return self._stored.setdefault(key, None)
+
+    def _read(self, query: sa.Executable, values: dict[str, Any] | None = None) -> list[Key]:
+        transaction, keys = self._unit.transaction(), []
+        for encrypted in transaction.execute(query, values).scalars():
+            numbered = self.collection.decoder.decode(transaction.decrypt(encrypted))
+            keys.append(self.key_of(numbered[1]))
+            self._stored[keys[-1]] = numbered
+        return keys
+
+    def _change(self, key: Key, numbered: Numbered[_R] | None) -> None:
+        self._at_savepoint.setdefault(key, self._current(key))
+        self._set(key, numbered)
+
+    def _set(self, key: Key, numbered: Numbered[_R] | None) -> None:
+        self._changed[key] = numbered
+        if numbered is not None:
+            for field, index in self._indexes.items():
+                index[getattr(numbered[1], field)].add(key)
+
+    def _changed_candidates(self, query: Key) -> Iterable[Key]:
+        if not query or isinstance(query[0][1], range):
+            return self._changed
+        field, value = query[0]
+        if field not in self._indexes:
+            index = self._indexes.setdefault(field, defaultdict(set))
+            for key, numbered in self._changed.items():
+                if numbered is not None:
+                    index[getattr(numbered[1], field)].add(key)
+        return self._indexes[field].get(value, ())
+
+    def _sql(self, field: str, value: Any) -> sa.ColumnElement[bool]:
+        column = self.collection.table.c[field]
+        if isinstance(value, range):
+            return column.between(value.start, value.stop - 1)
+        return sa.and_(column == (self._hash(field, value) if field in self.collection.hashed else value))
+
+    def _hash(self, field: str, value: str) -> bytes:
+        if (field, value) not in self._hashes:
+            self._hashes[field, value] = self._unit.database.lookup(
+                f"supply.{self.collection.name}.{field}", value
+            )
+        return self._hashes[field, value]
+
+
+def _matches(record: object, query: Key) -> bool:
+    for field, wanted in query:
+        value = getattr(record, field)
+        if not (value in wanted if isinstance(wanted, range) else value == wanted):
+            return False
+    return True
+
+
+class Inventory:
+    """The inventory with changes that are not stored yet. All access goes through `run`, which blocks.
+
+    It caches what it reads, so a writer holds the lock of `InventoryDatabase.changing` for as long as it uses one.
+    """
+
+    def __init__(self, database: Database) -> None:
+        self.database = database
+        self.lots = Records(self, schema.LOTS)
+        self.packs = Records(self, schema.PACKS)
+        self.cases = Records(self, schema.CASES)
+        self.amounts = Records(self, schema.AMOUNTS)
+        self.shipments = Records(self, schema.SHIPMENTS)
+        self.transfers = Records(self, schema.TRANSFERS)
+        self.events = Records(self, schema.EVENTS)
+        self.event_log = Records(self, schema.EVENT_LOG)
+        self.pages = Records(self, schema.PAGES)
+        self.notes = Records(self, schema.NOTES)
+        self.letters = Records(self, schema.LETTERS)
+        self.collections: dict[str, Records[Any]] = {
+            one.collection.name: one for one in vars(self).values() if isinstance(one, Records)
+        }
+        self._turn = threading.Lock()
+        self._open = ExitStack()
+        self._transaction: DatabaseTransaction | None = None
+        self._revision: int | None = None
+        self._numbers_used = 0
+
+    def run(self, work: Callable[[Inventory], _T]) -> _T:
+        """Call a function with this inventory. Its queries share one read transaction, which ends with the call."""
+        with self._turn, self._open:
+            try:
+                return work(self)
+            finally:
+                self._transaction = None
+
+    def transaction(self) -> DatabaseTransaction:
+        """Return the read transaction of the current call."""
+        if self._transaction is None:
+            self._transaction = self._open.enter_context(self.database.read())
+            if self._revision is None:
+                self._revision = _revision(self._transaction)
+        return self._transaction
+
+    def owner(self) -> bytes | None:
+        """Return the institution that owns the store, or None if the store is new."""
+        return self.transaction().execute(sa.select(schema.OWNER.c.who)).scalar()
+
+    def next_number(self) -> int:
+        """Return the serial number for a new record."""
+        if self._revision is None:
+            self.transaction()
+        self._numbers_used += 1
+        return (self._revision or 0) + self._numbers_used
+
+    def savepoint(self) -> None:
+        """Make the current state the one that `roll_back` restores."""
+        for one in self.collections.values():
+            one.savepoint()
+
+    def roll_back(self) -> None:
+        """Undo the changes since the savepoint."""
+        for one in self.collections.values():
+            one.roll_back()
+
+    def commit(self, also: Callable[[DatabaseTransaction], object] | None = None) -> None:
+        """Store the changes, in one transaction with those that `also` makes first. Do not call it within `run`.
+
+        While a ledger transaction is pending, the replaced records are saved for `undo`.
+
+        Raises:
+            Refused: `database.locked` if another process has changed the inventory, because this one lost the lock.
+        """
+        changes = self.run(lambda _: [(one, *one.changes()) for one in self.collections.values()])
+        changes = [change for change in changes if change[1] or change[2]]
+        if not changes and also is None:
+            return
+        with self.database.write() as transaction:
+            stored = _revision(transaction)
+            if self._revision not in (None, stored):
+                raise Refused("database.locked", "another process has changed the inventory")
+            if also is not None:
+                also(transaction)
+            revision = stored + self._numbers_used + 1
+            transaction.upsert(schema.REVISION, {"id": 1, "number": revision})
+            is_pending = transaction.execute(sa.select(schema.PENDING.c.id)).first() is not None
+            for records, written, deleted in changes:
+                table = records.collection.table
+                transaction.upsert(table, written)
+                if deleted:
+                    transaction.execute(table.delete().where(table.c.key == sa.bindparam("old_key")), deleted)
+                if is_pending:
+                    save_undo(transaction, revision, records.collection.name, records.undo_record())
+
+    def undo(self) -> None:
+        """Reverse the stored changes since the pending transaction was signed."""
+        transaction = self.transaction()
+        for row in transaction.execute(schema.UNDO.select().order_by(schema.UNDO.c.revision.desc())).all():
+            self.collections[row.collection].undo(transaction.decrypt(row.records))
+
+
+def save_undo(transaction: DatabaseTransaction, revision: int, collection: str, undo_record: object) -> None:
+    """Store a collection's `undo_record` for one revision."""
+    row = {"revision": revision, "collection": collection, "records": transaction.pack(None, undo_record)}
+    transaction.insert(schema.UNDO, row)
+
+
+def _revision(transaction: DatabaseTransaction) -> int:
+    return transaction.execute(sa.select(schema.REVISION.c.number)).scalar() or 0

@@ -1,0 +1,1 @@
+"""The files that the timestamps application reads and writes."""

@@ -1,0 +1,895 @@
+"""Client functions for the operations of a clinical trial.
+
+    own = participant_key.new()  # the participant's code
+    await client.consent(site, own.consent(chain_id, trial, site.identity, 1, until_ms=soon))
+    await client.enrol(site, own.participant)
+    await client.randomise(site, own.participant)
+    await client.assign(keeper, trial)
+    arm = await unblinded.arm(pharmacy, own.participant)
+
+Queries are in `queries`, data entry in `data_entry`, and emergency unblinding in `emergency`. Each function returns
+once its operation is certified. If a response is lost, repeating the call reports what is already recorded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Final
+
+from consilium.applications.trials import contract
+from consilium.applications.trials.client import (
+    emergency,
+    national_identifiers,
+    publishing,
+    queries,
+    recruiting,
+    unblinded,
+)
+from consilium.applications.trials.client.national_identifiers import Tagger
+from consilium.applications.trials.client.recruiting import PatientInvitation
+from consilium.applications.trials.contract import (
+    data,
+    documents,
+    participants,
+    randomisation,
+    recruitment,
+    trial,
+)
+from consilium.applications.trials.contract.trial import Apart, Drawing, place_of
+from consilium.applications.trials.database.store import Asked, Batch, SiteLog
+from consilium.applications.trials.errors import BAD_BOOK, BAD_CRITERIA, ELSEWHERE
+from consilium.applications.trials.model import audit_trail
+from consilium.applications.trials.model.participant_key import ParticipantKey
+from consilium.applications.trials.model.private_data import (
+    REPORT_CHARS_MAX,
+    DataText,
+    Entry,
+    ReachText,
+    ReportText,
+    SeedText,
+    require_text,
+    seal,
+)
+from consilium.client import (
+    Carried,
+    CertifiedState,
+    Committed,
+    Disclosure,
+    Registry,
+    Session,
+    carried,
+    carry,
+    deposits,
+    erased_patients,
+    letter_digest,
+    log_disclosure,
+    new_id,
+    private_data,
+    registry,
+    rehearse,
+)
+from consilium.contracts.api import DAY_MS, MediaType
+from consilium.formats import terminology
+from consilium.ledger.api import Refused, codec
+
+DAYS_IF_FATAL: Final = 7
+DAYS: Final = 15
+TEXT: Final[MediaType] = "text/plain"
+
+numbers: Final = national_identifiers
+"""The module's name in release ef180154."""
+
+_RULES: Final = Registry((*registry.CONTRACTS, contract.CONTRACT))
+
+
+# --- the sponsor ------------------------------------------------------------------------------------------------------
+
+
+async def begin(
+    session: Session,
+    committee: bytes,
+    drawn: Drawing | None,
+    *,
+    numbered: bool = True,
+    apart: Sequence[Apart] = (),
+    identifier: bytes | None = None,
+) -> tuple[bytes, Committed]:
+    """Create a trial as its sponsor.
+
+    Args:
+        committee: The ethics committee's id.
+        drawn: The design and roles of the randomisation, or None if the trial has none.
+        numbered: Whether enrolment requires a tag of the participant's national identifier.
+        apart: The trials whose participants are excluded.
+        identifier: The trial's id. The default is a random one.
+
+    Returns:
+        The trial's 16-byte id and the committed transaction.
+
+    Raises:
+        Refused: `trials.unknown` if a trial in `apart` does not exist, because that exclusion would have no effect
+            and could not be corrected.
+    """
+    for other in apart:
+        if await session.state(trial.TRIALS, other.trial) is None:
+            raise trial.UNKNOWN(f"trial {other.trial.hex()}")
+    made = identifier or new_id()
+    body = trial.Begin(made, committee, numbered, list(apart), drawn)
+    return made, await _act(session, "begin", body)
+
+
+async def admit(session: Session, which: bytes, site: bytes, dispenser: bytes | None = None) -> Committed:
+    """Add a site to a trial.
+
+    Args:
+        which: The trial's id.
+        site: The site's id.
+        dispenser: The institution that receives the site's allocations. The default is the site itself.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `identity.not_an_institution`,
+            `trials.not_apart`, and as `Session.submit`.
+    """
+    return await _act(session, "admit", trial.Admit(which, site, dispenser or site))
+
+
+async def dismiss(session: Session, which: bytes, site: bytes) -> Committed:
+    """Close a site to new enrolment.
+
+    Args:
+        which: The trial's id.
+        site: The site's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
+    """
+    return await _act(session, "dismiss", trial.Dismiss(which, site))
+
+
+async def submit(
+    session: Session, which: bytes, paper: documents.Kind, content: bytes, media_type: MediaType = TEXT
+) -> tuple[int, Committed]:
+    """Submit the next version of the consent form or protocol to the ethics committee, and return its number.
+
+    A form is published and a protocol is not.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        content: The file's content.
+        media_type: The file's media type.
+
+    Returns:
+        The version number and the committed transaction.
+
+    Raises:
+        Refused: `trials.not_next` if the latest version is identical; otherwise as `Session.submit`.
+    """
+    course = await queries.course(session, which)
+    if paper == "form":
+        version = course.drafts + 1
+        document = await publishing.publish(session, "form", content, media_type)
+    else:
+        version = course.protocols + 1
+        document = publishing.protocol_digest(session.identity, version, media_type, content)
+    newest = await session.state(documents.PAPERS, *documents.paper_key(which, paper, version - 1))
+    if newest is not None and newest.revoked_ms is None:
+        same = document
+        if paper == "protocol":
+            same = publishing.protocol_digest(session.identity, version - 1, media_type, content)
+        if newest.document == same:
+            raise documents.NOT_NEXT(f"{paper} {version - 1} is identical to this file")
+    return version, await _act(session, "submit", documents.Submit(which, paper, version, document))
+
+
+async def enforce(
+    session: Session, which: bytes, version: int, *, from_ms: int = 0, again_by_ms: int | None = None
+) -> Committed:
+    """Make an approved consent form current from `from_ms`, with an optional deadline for re-consent.
+
+    Args:
+        which: The trial's id.
+        version: The document's version number.
+        from_ms: The start time, in milliseconds since 1970. A time in the past means now.
+        again_by_ms: The time by which participants who signed an older form must sign this one. None requires no
+            re-consent.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.not_approved`, `trials.form_over`, `trials.too_soon`,
+            `trials.not_next`, and as `Session.submit`.
+    """
+    return await _act(session, "enforce", documents.Enforce(which, version, from_ms, again_by_ms))
+
+
+async def register(
+    session: Session,
+    which: bytes,
+    content: bytes,
+    outcomes: Sequence[str],
+    media_type: MediaType = "application/json",
+) -> Committed:
+    """Publish the trial's registration, with the texts of its primary outcomes.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+        outcomes: The texts of the primary outcomes.
+        media_type: The file's media type.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, `documents.withdrawn`, and as
+            `Session.submit`.
+    """
+    document = await publishing.publish(session, "registration", content, media_type)
+    body = documents.Register(which, document, documents.outcomes_of(list(outcomes)))
+    return await _act(session, "register", body)
+
+
+async def plan(session: Session, which: bytes, content: bytes) -> Committed:
+    """Record the hash of the final statistical analysis plan.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
+    """
+    return await _act(session, "plan", data.Plan(which, sha256(content).digest()))
+
+
+async def lock(session: Session, which: bytes) -> Committed:
+    """Lock the data of all sites permanently.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.locked`, and as `Session.submit`.
+    """
+    return await _act(session, "lock", data.Lock(which))
+
+
+async def report(
+    session: Session, which: bytes, content: bytes, outcomes: Sequence[str], media_type: MediaType = TEXT
+) -> Committed:
+    """Publish results with the texts of their primary outcomes.
+
+    The checks run first, so a rejected report stays private.
+
+    Args:
+        which: The trial's id.
+        content: The file's content.
+        outcomes: The texts of the primary outcomes.
+        media_type: The file's media type.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_ready`, `trials.unknown`, `trials.not_yours`, `trials.other_outcomes`,
+            `documents.withdrawn`, and as `Session.submit`.
+    """
+    asked = documents.outcomes_of(list(outcomes))
+    known = await queries.look(session, which)
+    if known.trial.owner != session.identity:
+        raise trial.NOT_YOURS(f"the sponsor is {known.trial.owner.hex()}")
+    data.require_ready(known.trial, known.course)
+    if known.course.outcomes != asked:
+        raise data.OTHER_OUTCOMES()
+    document = await publishing.publish(session, "report", content, media_type)
+    return await _act(session, "report", data.Report(which, document, asked))
+
+
+async def alert(
+    session: Session, which: bytes, *, fatal: bool, reaction: bytes | None = None
+) -> tuple[bytes, Committed]:
+    """Record an unexpected serious adverse reaction and return its id.
+
+    Its report is due in 7 days if it was `fatal` or life-threatening, and otherwise in 15.
+
+    Args:
+        which: The trial's id.
+        fatal: Whether the reaction was fatal or life-threatening.
+        reaction: The reaction's id. The default is a random one.
+
+    Returns:
+        The reaction's id and the committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
+    """
+    made = reaction or new_id()
+    body = data.Alert(which, made, DAYS_IF_FATAL if fatal else DAYS)
+    return made, await _act(session, "alert", body)
+
+
+async def notify(session: Session, reaction: bytes, text: str) -> Committed:
+    """Send the ethics committee a report or follow-up on a reaction.
+
+    Args:
+        reaction: The id from `alert`.
+        text: The report, of at most REPORT_CHARS_MAX characters.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.bad_text` for invalid text, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
+    """
+    require_text("the report", text, REPORT_CHARS_MAX)
+    known = await session.state(data.REACTIONS, reaction)
+    if known is None:
+        raise trial.UNKNOWN(f"reaction {reaction.hex()}")
+    sealed = await _encrypt_for(session, [known.committee, known.owner], ReportText(text))
+    body = data.Notify(reaction, letter_digest(sealed))
+    return await _submit_with_private_data(session, "notify", body, data.REACTION_LETTER, reaction, sealed)
+
+
+# --- the ethics committee ---------------------------------------------------------------------------------------------
+
+
+async def approve(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
+    """Approve a version of the protocol or consent form.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        version: The document's version number.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.approved_already`, and as `Session.submit`.
+    """
+    return await _act(session, "approve", documents.Approve(which, paper, version))
+
+
+async def revoke(session: Session, which: bytes, paper: documents.Kind, version: int) -> Committed:
+    """Revoke an approval, so that no participant can be enrolled under that version.
+
+    Args:
+        which: The trial's id.
+        paper: Whether the document is the consent form or the protocol.
+        version: The document's version number.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.not_approved`, and as `Session.submit`.
+    """
+    return await _act(session, "revoke", documents.Revoke(which, paper, version))
+
+
+# --- participants and sites -------------------------------------------------------------------------------------------
+
+
+async def consent(session: Session, signed: Carried[participants.Consent]) -> Committed:
+    """Submit a participant's signed consent. Only their site can submit the first one.
+
+    Args:
+        signed: The consent that the participant signed.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `carried.*` or `trials.*`.
+    """
+    await _dry_run(session, "consent", signed.body)
+    return await _relay(session, signed)
+
+
+async def leave(session: Session, signed: Carried[participants.Leave]) -> Committed:
+    """Relay a participant's signed withdrawal. Any network member can do this.
+
+    Args:
+        signed: The withdrawal that the participant signed.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `carried.other_carrier`, `carried.over`, `carried.bad_signature`,
+            `carried.used_already`, `trials.left`, and as `Session.submit`.
+    """
+    await _dry_run(session, "leave", signed.body)
+    return await _relay(session, signed)
+
+
+async def discharge(session: Session, participant: bytes) -> Committed:
+    """Withdraw a participant, as their site.
+
+    Args:
+        participant: The participant's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.not_yours`, `trials.left`, and as `Session.submit`.
+    """
+    return await _act(session, "discharge", participants.Discharge(participant))
+
+
+async def enrol(
+    session: Session, participant: bytes, tag: Tagger | None = None, *, protocol: int | None = None
+) -> Committed:
+    """Enrol a participant who has consented, under the approved protocol or the given version.
+
+    Args:
+        participant: The participant's id.
+        tag: Computes tags of the participant's national identifier, which are checked against the trials that
+            exclude this one (see `national_identifiers.tagger`).
+        protocol: The protocol version. The default is the approved one.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.elsewhere` if they are in such a trial.
+    """
+    one = await queries.participant(session, participant)
+    known = await queries.look(session, one.trial)
+    newest = max(1, known.course.protocols)  # if none is approved, the ledger reports that
+    version = protocol or known.course.protocol or newest
+    made, others = None, []
+    if tag is not None:
+        # Skip the lookups if the ledger would reject the enrolment anyway.
+        await _dry_run(session, "enrol", participants.Enrol(participant, version, new_id() + new_id()))
+        others = await national_identifiers.excluding(session, one.trial, known.trial)
+        await national_identifiers.require_apart(session, others, tag, await session.tip_ms())
+        made = await tag(one.trial)
+    body = participants.Enrol(participant, version, made)
+    await _dry_run(session, "enrol", body)
+    done = await _act(session, "enrol", body)
+    if tag is not None and others:
+        # The person may have been enrolled elsewhere concurrently. The later enrolment is withdrawn.
+        try:
+            await national_identifiers.require_apart(
+                session, others, tag, done.time_ms, before_ms=done.time_ms
+            )
+        except Refused as refusal:
+            if refusal.code == ELSEWHERE.code:
+                await discharge(session, participant)
+            raise
+    return done
+
+
+async def randomise(session: Session, participant: bytes, stratum: int = 0) -> Committed:
+    """Give an enrolled participant the next position in their stratum's allocation list.
+
+    Args:
+        participant: The participant's id.
+        stratum: The stratum's number, from 0.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.not_yours`, `trials.unknown`, `trials.locked`, `trials.left`, `trials.no_consent`,
+            `trials.assigned_already`, `trials.full`, and as `Session.submit`.
+    """
+    return await _act(session, "randomise", randomisation.Randomise(participant, stratum))
+
+
+async def record(session: Session, which: bytes, book: SiteLog) -> list[Committed]:
+    """Submit the entries of a site's log that are not yet on the ledger. It is safe to retry after a failure.
+
+    Args:
+        which: The trial's id.
+        book: The site's log for this trial.
+
+    Returns:
+        One committed transaction for each new batch of entries.
+
+    Raises:
+        Refused: `trials.bad_book` if the log is an outdated copy.
+    """
+    known = await queries.look(session, which)
+    readers = [known.trial.owner, session.identity]
+    readers += [known.trial.drawing.monitors] if known.trial.drawing else []
+    done: list[Committed] = []
+    site = known.sites.get(session.identity) or trial.Site(session.identity, 0)
+    if site.entries > len(book.entries):
+        raise BAD_BOOK(
+            f"the ledger has {site.entries} entries, and {book.path} {len(book.entries)}: an older copy?"
+        )
+    # the batch was committed, but its private data may not have been stored
+    if kept := book.batches.get(site.batches):
+        place = which + session.identity + place_of(kept.number)
+        await private_data.leave(session, (), data.DATA_LETTER, place, kept.sealed)
+    number, entered = site.batches, site.entries
+    await _require_of(session, which, book, entered)
+    # A participant may have been linked after their entries were sent. Logging is idempotent.
+    sent = book.accounts_of(one.participant for one in book.entries[:entered])
+    await _log_batch(session, which, readers, sent)
+    while entered < len(book.entries):
+        number += 1
+        batch = book.batches.get(number)
+        if batch is None:
+            batch = await _batch(session, readers, number, book.entries[entered:], entered)
+            await book.keep(batch)
+        entries = book.entries[entered : batch.entries]
+        await _log_batch(session, which, readers, book.accounts_of(one.participant for one in entries))
+        body = data.Record(
+            trial=which,
+            number=number,
+            entries=len(entries),
+            corrections=sum(one.of is not None for one in entries),
+            root=audit_trail.root(entries),
+            sealed=letter_digest(batch.sealed),
+        )
+        place = which + session.identity + place_of(number)
+        done.append(
+            await _submit_with_private_data(session, "record", body, data.DATA_LETTER, place, batch.sealed)
+        )
+        entered = batch.entries
+    return done
+
+
+async def _require_of(session: Session, which: bytes, book: SiteLog, entered: int) -> None:
+    """Reject the log of another trial, which would disclose that trial's data to this sponsor."""
+    ids = list({one.participant for one in book.entries[entered:]})
+    for one in await session.states(participants.PARTICIPANTS, ids) if ids else ():
+        if one is not None and one.trial != which:
+            raise BAD_BOOK(f"{book.path} has data of trial {one.trial.hex()}: each trial needs its own log")
+
+
+async def _batch(
+    session: Session, readers: Sequence[bytes], number: int, left: Sequence[Entry], before: int
+) -> Batch:
+    """Encrypt a batch of the pending entries, halving it until it fits the private data size limit."""
+    count = min(len(left), data.ENTRIES_MAX)
+    while True:
+        try:
+            sealed = await _encrypt_for(session, readers, DataText(tuple(left[:count])))
+        except ValueError:
+            if count == 1:
+                raise
+            count = (count + 1) // 2
+        else:
+            return Batch(number, before + count, sealed)
+
+
+# --- randomisation ----------------------------------------------------------------------------------------------------
+
+
+async def commit(session: Session, which: bytes) -> Committed:
+    """Commit to a randomisation seed derived from the wallet, as one of the trial's two seed providers.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
+    """
+    drawn = trial.drawing_of((await queries.look(session, which)).trial)
+    seed = unblinded.own_seed(session.wallet, which)
+    sealed = await _encrypt_for(session, [drawn.keeper], SeedText(seed))
+    body = randomisation.Commit(which, sha256(seed).digest(), letter_digest(sealed))
+    return await _submit_with_private_data(
+        session, "commit", body, randomisation.SEED_LETTER, which + session.identity, sealed
+    )
+
+
+async def draw(session: Session, which: bytes) -> Committed:
+    """Generate the allocation list from both seeds and commit to its root, as the unblinded statistician.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.taken`, and as `Session.submit`.
+    """
+    await _dry_run(session, "draw", randomisation.Draw(which, bytes(32)))  # reports whose seed is missing
+    arms = await unblinded.own_list(session, which)
+    return await _act(session, "draw", randomisation.Draw(which, arms.root))
+
+
+async def assign(session: Session, which: bytes, again: Sequence[bytes] = ()) -> list[bytes]:
+    """Send new allocations to their pharmacies and the emergency service, as the unblinded statistician.
+
+    Args:
+        which: The trial's id.
+        again: The participants whose allocation must be resent.
+
+    Returns:
+        The ids of the participants whose allocations were sent.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, and as `Session.submit`.
+    """
+    known = await queries.look(session, which)
+    desk = trial.drawing_of(known.trial).desk
+    arms = await unblinded.own_list(session, which)
+    told: list[bytes] = []
+    for who, one in (await queries.people(session, which)).items():
+        if one.place is None or one.state == "left" or (one.sealed is not None and who not in again):
+            continue
+        sealed = await _encrypt_for(
+            session, [one.dispenser or one.site, desk], unblinded.allocation_of(arms, who, one)
+        )
+        body = randomisation.Assign(who, letter_digest(sealed))
+        await _submit_with_private_data(session, "assign", body, participants.ASSIGNMENT, who, sealed)
+        told.append(who)
+    return told
+
+
+async def unblind(session: Session, folder: Path) -> list[bytes]:
+    """Record the emergency unblindings from a folder on the ledger, and return the newly recorded participants.
+
+    Args:
+        folder: The folder in which the emergency service saved its unblindings.
+
+    Returns:
+        The ids of the newly recorded participants.
+
+    Raises:
+        Refused: `trials.no_consent`, `trials.unknown`, `trials.not_yours`, `trials.bad_hour`,
+            `trials.opened_already`, and as `Session.submit`.
+    """
+    entered: list[bytes] = []
+    for one in await asyncio.to_thread(emergency.openings, folder):
+        if await session.state(randomisation.OPENINGS, one.participant) is None:
+            body = randomisation.Unblind(one.participant, one.hour_ms, letter_digest(one.sealed))
+            await _act(session, "unblind", body)
+            entered.append(one.participant)
+        await private_data.leave(session, (), randomisation.OPENING_LETTER, one.participant, one.sealed)
+    return entered
+
+
+async def interim(session: Session, which: bytes) -> Committed:
+    """Send all allocations so far to the monitors only, as the unblinded statistician.
+
+    Args:
+        which: The trial's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.not_yours`, `trials.not_next`, and as `Session.submit`.
+    """
+    known = await queries.look(session, which)
+    monitors = trial.drawing_of(known.trial).monitors
+    arms = await unblinded.own_list(session, which)
+    text = unblinded.allocations_so_far(arms, await queries.people(session, which))
+    sealed = await _encrypt_for(session, [monitors], text)
+    number = known.course.interims + 1
+    body = randomisation.Interim(which, number, letter_digest(sealed))
+    return await _submit_with_private_data(
+        session, "interim", body, randomisation.INTERIM_LETTER, which + place_of(number), sealed
+    )
+
+
+async def reveal(session: Session, which: bytes, seeder: bytes | None = None) -> Committed:
+    """Reveal the session's seed or, as the unblinded statistician, that of a `seeder` who fails to.
+
+    With both seeds revealed, anyone can verify the randomisation (`unblinded.check`).
+
+    Args:
+        which: The trial's id.
+        seeder: The id of the seed provider. The default is the session's identity.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.no_plan`, `trials.not_yours`, `trials.other_seed`, `trials.taken`, and as
+            `Session.submit`.
+    """
+    whose = seeder or session.identity
+    if whose == session.identity:
+        seed = await unblinded.committed_seed(session, which)
+    else:
+        seed = await unblinded.sealed_seed(session, which, whose)
+    await _dry_run(session, "reveal", randomisation.Reveal(which, whose, seed))
+    return await _act(session, "reveal", randomisation.Reveal(which, whose, seed))
+
+
+# --- recruitment ------------------------------------------------------------------------------------------------------
+
+
+async def count(
+    session: Session,
+    document: bytes,
+    patients: Sequence[bytes],
+    *,
+    tables: terminology.Tables | None = None,
+    report: Callable[[recruiting.Screening], None] = lambda screening: None,
+) -> tuple[int, Committed]:
+    """Publish a lower bound on how many of these patients are eligible and consent to research, or 0 if under 11.
+
+    Args:
+        document: The digest of the published recruitment call.
+        patients: The ids of the patients to consider.
+        tables: The institution's value sets and drug tables.
+        report: Receives the screening's result, with the patients whose eligibility is unknown.
+
+    Returns:
+        The published lower bound and the committed transaction.
+
+    Raises:
+        Refused: `trials.locked`, `trials.unknown`, `trials.no_call`, `identity.not_an_institution`,
+            `trials.small_count`, `trials.taken`, `trials.bad_criteria` if a value set is not loaded, and
+            as `Session.submit`.
+    """
+    call = await recruiting.call_of(session, document)
+    # fail before any chart is read
+    await _dry_run(session, "count", recruitment.Count(call.trial, document, 0))
+    terms = (*call.criteria.who.terms, *call.criteria.without.terms)
+    if missing := terminology.Matcher(tables).missing_value_sets(terms):
+        raise BAD_CRITERIA(
+            f"a count is final, so load the value set {missing[0]} with `terminology load` first"
+        )
+    report(screening := await recruiting.screen(session, call, patients, tables))
+    least = recruitment.at_least(len(screening.eligible))
+    return least, await _act(session, "count", recruitment.Count(call.trial, document, least))
+
+
+async def invite(
+    session: Session,
+    document: bytes,
+    patients: Sequence[bytes],
+    book: SiteLog,
+    *,
+    tables: terminology.Tables | None = None,
+    report: Callable[[recruiting.Screening], None] = lambda screening: None,
+    include_unknown: bool = False,
+) -> int:
+    """Invite the patients who are eligible, consent to research and have not been invited to this trial before.
+
+    A repeated call resumes after a failure.
+
+    Args:
+        document: The digest of the published recruitment call.
+        patients: The ids of the patients to consider.
+        book: The site's log for this trial.
+        tables: The institution's value sets and drug tables.
+        report: Receives the screening's result, with the patients whose eligibility is unknown.
+        include_unknown: Whether to invite those patients too.
+
+    Returns:
+        The number of patients invited, which is not disclosed to others.
+
+    Raises:
+        Refused: `trials.unknown`, `trials.no_call`, `identity.not_an_institution`, `trials.locked`,
+            `trials.not_approved`, `trials.taken`, and as `Session.submit`.
+    """
+    call = await recruiting.call_of(session, document)
+    await recruiting.send_last(session, call.trial, book)  # it may have been saved but not sent
+    made = new_id()
+    body = recruitment.Invite(made, call.trial, document, recruiting.opening_key(made).public, bytes(32))
+    await _dry_run(session, "invite", body)
+    # Read every chart each time, because omitting a patient from the access requests would reveal their invitation.
+    before = recruiting.already_invited(book)
+    report(screening := await recruiting.screen(session, call, patients, tables))
+    candidates = [*screening.eligible, *(screening.unknown if include_unknown else ())]
+    people = [one for one in candidates if one not in before]
+    for start in range(0, len(people) or 1, recruiting.PLACES_MAX):
+        part = people[start : start + recruiting.PLACES_MAX]
+        await book.ask(Asked(new_id(), document, await recruiting.build_invitation(session, part), part))
+        await recruiting.send_last(session, call.trial, book)
+    return len(people)
+
+
+async def answer(
+    session: Session, invited: PatientInvitation, reach: str | None, site: bytes | None = None
+) -> Committed | None:
+    """Accept an invitation with contact details in `reach`, replacing any earlier answer.
+
+    A `reach` of None declines. That withdraws an earlier acceptance, and otherwise sends nothing, so a refusal
+    leaves no trace.
+
+    Args:
+        invited: The patient's invitation.
+        reach: The contact details, or None to decline.
+        site: The site that receives the contact details. With None, `recruiting.site_for` chooses it.
+
+    Returns:
+        The committed transaction, or None if nothing was sent.
+
+    Raises:
+        Refused: `trials.*`, `carried.*`, `carrying.*`.
+    """
+    own, sealed = invited.own, None
+    if reach is None:
+        if invited.said is None or invited.said.sealed is None:
+            return None
+        told = invited.said.site
+    else:
+        told = await recruiting.site_for(session, invited.about, site)
+        sealed = await _encrypt_for(session, [told], ReachText(await _deposit(session, told, own, reach)))
+    digest = None if sealed is None else letter_digest(sealed)
+    body = recruitment.Answer(invited.id, told, own.signing.public, digest, carried.UNSIGNED)
+    until_ms = await session.tip_ms() + DAY_MS
+    act = carried.sign(own.signing, session.chain_id, "trials.answer", body, not_after_ms=until_ms)
+    done = await carry(session.rpc, [act])
+    if sealed is not None:
+        await private_data.leave(
+            session, (), recruitment.ANSWER_LETTER, own.participant, sealed, key=own.signing
+        )
+    if invited.said is not None and (reach is None or invited.said.site != told):
+        await _deposit(session, invited.said.site, own, "")
+    return done
+
+
+# --- internal ---------------------------------------------------------------------------------------------------------
+
+
+async def _act(session: Session, verb: str, body: codec.Wire) -> Committed:
+    return await session.act(f"trials.{verb}", body, certified=True)
+
+
+async def _deposit(session: Session, site: bytes, own: ParticipantKey, reach: str) -> str:
+    """Deposit a volunteer's contact details at a site, and return the text that the private data must contain."""
+    ticket, until_ms = new_id(), await session.tip_ms() + DAY_MS + recruitment.ANSWERED_MS
+    deposit = deposits.Deposit(session.identity, "trials", own.participant, ticket, reach, until_ms)
+    return deposits.pointer(ticket) if await deposits.store(session, site, deposit) else reach
+
+
+async def _log_batch(
+    session: Session, which: bytes, readers: Sequence[bytes], patients: Sequence[bytes]
+) -> None:
+    """Log that the linked patients' trial data goes to these readers. An erased patient has no log."""
+    erased = await erased_patients(session, patients) if patients else []
+    logged = [one for one in patients if one not in erased]
+    for reader in readers if logged else ():
+        if reader != session.identity:
+            await log_disclosure(session, Disclosure("trials", which, reader, "CLINTRCH"), logged)
+
+
+async def _relay(session: Session, signed: Carried[Any]) -> Committed:
+    done = await carried.hand_in(session, signed)
+    return await session.rpc.wait(done.id, certified=True)
+
+
+async def _dry_run(session: Session, verb: str, body: codec.Wire) -> None:
+    """Dry-run an operation that carries personal data or a seed, because a rejected transaction stays in the chain."""
+    operations = [registry.operation(f"trials.{verb}", body)]
+    await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await session.tip_ms())
+
+
+async def _submit_with_private_data(
+    session: Session, verb: str, body: codec.Wire, kind: Any, place: bytes, sealed: bytes
+) -> Committed:
+    """Submit an operation and then store the private data that it refers to."""
+    done = await _act(session, verb, body)
+    await private_data.leave(session, (), kind, place, sealed)
+    return done
+
+
+async def _encrypt_for(session: Session, readers: Sequence[bytes], text: codec.Wire) -> bytes:
+    """Encrypt private data for these readers. Raises ValueError if it is too large."""
+    found = [await session.identity_of(one) for one in dict.fromkeys(readers)]
+    return await asyncio.to_thread(seal, [one.encryption_key for one in found], text)

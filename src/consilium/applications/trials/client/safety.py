@@ -1,0 +1,56 @@
+"""Safety oversight for the ethics committee: serious adverse reactions, their deadlines and emergency unblindings.
+
+The events and their times are public. The reports and reasons are encrypted for their recipients.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypeVar
+
+from consilium.applications.trials.client import queries
+from consilium.applications.trials.contract import data, randomisation
+from consilium.applications.trials.contract.data import Reaction
+from consilium.applications.trials.contract.randomisation import TrialOpening
+from consilium.applications.trials.model.private_data import ReasonText, ReportText, unseal
+from consilium.client import Session, private_data
+from consilium.contracts.api import LetterKind
+from consilium.ledger.api import Refused, codec
+
+_W = TypeVar("_W", bound=codec.Wire)
+
+
+@dataclass(frozen=True, slots=True)
+class Safety:
+    """Reactions by id and unblindings by participant. A text is None if it is for other readers or has not arrived."""
+
+    reactions: dict[bytes, tuple[Reaction, str | None]]
+    openings: dict[bytes, tuple[TrialOpening, str | None]]
+
+
+async def look(session: Session, trial: bytes) -> Safety:
+    """Return a trial's reactions and unblindings. Raises `trials.unknown`, `letters.*` or `trials.unreadable`."""
+    await queries.look(session, trial)
+    found = Safety({}, {})
+    for which, one in (await queries.reactions(session, trial)).items():
+        report = None
+        if one.sealed is not None and session.identity in (one.committee, one.owner):
+            report = await _read(session, data.REACTION_LETTER, which, one.sealed, ReportText)
+        found.reactions[which] = one, None if report is None else report.report
+    for who in await queries.subjects(session, trial, randomisation.UNBLINDED.name, 0):
+        if (opened := await session.state(randomisation.OPENINGS, who)) is not None:
+            reason = None
+            if session.identity in (opened.committee, opened.desk):
+                reason = await _read(session, randomisation.OPENING_LETTER, who, opened.sealed, ReasonText)
+            found.openings[who] = opened, None if reason is None else reason.reason
+    return found
+
+
+async def _read(session: Session, kind: LetterKind, place: bytes, digest: bytes, text: type[_W]) -> _W | None:
+    """Fetch and decrypt private data, or return None if it has not arrived, so that the rest can still be read."""
+    try:
+        return unseal(session.wallet, await private_data.fetch(session, (), kind, place, digest=digest), text)
+    except Refused as refusal:
+        if refusal.code != "letters.not_here":
+            raise
+        return None

@@ -1,0 +1,138 @@
+"""The unblinded statistician's use of the allocation list, and verification of single allocations or the whole list.
+
+The statistician stores nothing. The list is derived from the two seeds, which the nodes hold encrypted until they
+are revealed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+from consilium.applications.trials.client import queries
+from consilium.applications.trials.contract.data import NOT_READY
+from consilium.applications.trials.contract.participants import ASSIGNMENT, Participant
+from consilium.applications.trials.contract.randomisation import SEED_LETTER, SEEDS
+from consilium.applications.trials.contract.trial import Trial, drawing_of
+from consilium.applications.trials.errors import OTHER_LIST
+from consilium.applications.trials.model import allocation_list
+from consilium.applications.trials.model.allocation_list import ArmList
+from consilium.applications.trials.model.private_data import ArmsText, ArmText, SeedText, unseal
+from consilium.client import RpcClient, Session, Wallet, private_data, reading_private_data as reading
+from consilium.ledger.api import Tag
+
+_SEED = Tag("consilium/trials/own-seed/1")
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedRandomisation:
+    """A verified randomisation: each participant's arm, and their stratum and position in the list."""
+
+    root: bytes
+    arms: dict[bytes, int]
+    places: dict[bytes, tuple[int, int]]
+
+
+def own_seed(wallet: Wallet, trial: bytes) -> bytes:
+    """Derive an institution's 32-byte seed for a trial from its wallet, so that it need not be stored."""
+    return _SEED.digest(wallet.newest_seed, trial)
+
+
+async def committed_seed(session: Session, trial: bytes) -> bytes:
+    """Return the seed to which the institution has committed, even if it has replaced its keys since."""
+    known = await session.state(SEEDS, trial, session.identity)
+    seeds = [own_seed(wallet, trial) for wallet in session.wallet.each_generation]
+    return next((one for one in seeds if known and sha256(one).digest() == known.commitment), seeds[0])
+
+
+async def sealed_seed(
+    session: Session, trial: bytes, seeder: bytes, clients: Sequence[RpcClient] = ()
+) -> bytes:
+    """Fetch, decrypt and verify a provider's seed, as the unblinded statistician.
+
+    Raises:
+        Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
+    """
+    sealed = await private_data.fetch(session, clients, SEED_LETTER, trial + seeder)
+    seed = unseal(session.wallet, sealed, SeedText).seed
+    known = await session.state(SEEDS, trial, seeder)
+    if known is None or sha256(seed).digest() != known.commitment:
+        with reading():
+            raise OTHER_LIST(f"the encrypted seed of {seeder.hex()} does not match its commitment")
+    return seed
+
+
+async def own_list(session: Session, trial: bytes, clients: Sequence[RpcClient] = ()) -> ArmList:
+    """Derive the allocation list, as the unblinded statistician. Raises the errors of `sealed_seed`."""
+    drawing = drawing_of((await queries.look(session, trial)).trial)
+    seeds = [await sealed_seed(session, trial, one, clients) for one in drawing.seeders]
+    return await asyncio.to_thread(allocation_list.make, seeds, drawing.design)
+
+
+def allocation_of(arms: ArmList, participant: bytes, one: Participant) -> ArmText:
+    """Build a randomised participant's allocation with its Merkle proof."""
+    stratum, place = one.stratum or 0, one.place or 0
+    return ArmText(
+        participant=participant,
+        stratum=stratum,
+        place=place,
+        arm=arms.arms[stratum][place],
+        salt=arms.salt(stratum, place),
+        proof=arms.proof(stratum, place),
+    )
+
+
+def allocations_so_far(arms: ArmList, people: dict[bytes, Participant]) -> ArmsText:
+    """Return the arms of all positions used so far."""
+    taken = [0] * arms.design.strata
+    for one in people.values():
+        if one.place is not None:
+            taken[one.stratum or 0] = max(taken[one.stratum or 0], one.place + 1)
+    return ArmsText(tuple(bytes(found[:count]) for found, count in zip(arms.arms, taken, strict=True)))
+
+
+async def arm(session: Session, participant: bytes, clients: Sequence[RpcClient] = ()) -> ArmText:
+    """Fetch a participant's allocation as one of its recipients, and verify it against the list's root.
+
+    Raises:
+        Refused: `letters.*`, `trials.unreadable` or `trials.other_list`.
+    """
+    one = await queries.participant(session, participant)
+    known = await queries.look(session, one.trial)
+    sealed = await private_data.fetch(session, clients, ASSIGNMENT, participant)
+    return read_arm(session.wallet, sealed, participant, known.trial, known.course.root or b"")
+
+
+def read_arm(wallet: Wallet, sealed: bytes, participant: bytes, known: Trial, root: bytes) -> ArmText:
+    """Decrypt an allocation that is already fetched, and verify it against the list's root."""
+    text = unseal(wallet, sealed, ArmText)
+    design = drawing_of(known).design
+    place = text.salt, text.stratum, text.place, text.arm, text.proof
+    if text.participant != participant or not allocation_list.verify_allocation(root, design, *place):
+        with reading():
+            raise OTHER_LIST(f"the arm of {participant.hex()} is not in the committed list")
+    return text
+
+
+async def check(session: Session, trial: bytes) -> VerifiedRandomisation:
+    """Verify a randomisation by repeating it from the revealed seeds.
+
+    Raises:
+        Refused: `trials.other_list` if the committed list does not match, or `trials.not_ready` if a seed is
+            missing.
+    """
+    known = await queries.look(session, trial)
+    found = await queries.seeds(session, known.trial, trial)
+    seeds = [one.seed for one in found if one.seed is not None]
+    if len(seeds) < len(found):
+        raise NOT_READY(f"{len(found) - len(seeds)} of {len(found)} seeds are missing")
+    arms = await asyncio.to_thread(allocation_list.make, seeds, drawing_of(known.trial).design)
+    if arms.root != known.course.root:
+        raise OTHER_LIST("the committed allocation list does not match the one derived from the seeds")
+    people = await queries.people(session, trial)
+    places = {who: (one.stratum or 0, one.place) for who, one in people.items() if one.place is not None}
+    return VerifiedRandomisation(
+        arms.root, {who: arms.arms[one][place] for who, (one, place) in places.items()}, places
+    )

@@ -1,1 +1,0 @@
-"""Ledger queries and submissions that the application's client and commands build on."""

@@ -1,0 +1,318 @@
+"""What a coordinator does: record consent, enrol, randomise, enter and submit data, and withdraw a participant.
+
+Each action first looks at what is already recorded, so a retry after a lost response has no second effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from datetime import date, datetime, time
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from consilium.appkit import Context, Request, Response, RouteError
+from consilium.applications.trials import client
+from consilium.applications.trials.client import accounts, data_entry, national_identifiers, queries
+from consilium.applications.trials.contract.participants import (
+    ENROLLED_ALREADY,
+    PARTICIPANTS,
+    SPEAKERS,
+    Participant,
+    participant_of,
+)
+from consilium.applications.trials.contract.randomisation import ASSIGNED_ALREADY
+from consilium.applications.trials.contract.trial import UNKNOWN
+from consilium.applications.trials.database.store import NAME_CHARS_MAX, Person, SiteLog
+from consilium.applications.trials.errors import BAD_CODE, BAD_TEXT, ENTERED_ALREADY, NAME_TAKEN
+from consilium.applications.trials.model import participant_key
+from consilium.applications.trials.model.audit_trail import OWN_CONSENT
+from consilium.applications.trials.model.participant_key import ParticipantKey
+from consilium.applications.trials.model.private_data import require_text
+from consilium.applications.trials.routes.worklist import (
+    id_in,
+    own_participant,
+    require_site,
+    require_visible,
+    zone_of,
+)
+from consilium.client import patients, require_linkable
+from consilium.contracts.api import DAY_MS
+from consilium.formats import official_number, secret_codes
+from consilium.ledger.api import Refused
+
+VALUES_MAX: Final = 100
+
+Text = Annotated[str, Meta(max_length=2_000)]
+FormVersion = Annotated[int, Meta(ge=1)]
+
+
+class FirstConsent(Struct, frozen=True, forbid_unknown_fields=True):
+    """A new participant's consent.
+
+    `patient` is a record number or a FHIR reference. `of_age` is the day on which a child, for whom a parent signs,
+    comes of age.
+    """
+
+    name: Annotated[str, Meta(min_length=1, max_length=NAME_CHARS_MAX)]
+    form: FormVersion
+    patient: Text = ""
+    of_age: date | None = None
+
+
+class RenewedConsent(Struct, frozen=True, forbid_unknown_fields=True):
+    """A further consent. It needs the participant's `code` or, if they have none, `new_code`."""
+
+    form: FormVersion
+    code: Text = ""
+    new_code: bool = False
+
+
+class Consented(Struct, frozen=True):
+    """The participant's id and, if it is new, the secret code that the site must hand to them."""
+
+    id: str
+    code: str | None
+
+
+class Enrolment(Struct, frozen=True, forbid_unknown_fields=True):
+    """`identifier` is a national identifier with its scheme, such as `gb-nhs:943 476 5919`."""
+
+    identifier: Text = ""
+
+
+class Randomisation(Struct, frozen=True, forbid_unknown_fields=True):
+    """The participant's stratum, counted from 0."""
+
+    stratum: Annotated[int, Meta(ge=0, le=255)] = 0
+
+
+class Values(Struct, frozen=True, forbid_unknown_fields=True):
+    """New values, by the names of their items."""
+
+    values: Annotated[dict[str, Text], Meta(min_length=1, max_length=VALUES_MAX)]
+
+
+class Correction(Struct, frozen=True, forbid_unknown_fields=True):
+    """The new value of an entry, and the reason for the change."""
+
+    entry: Annotated[int, Meta(ge=1)]
+    value: Text
+    reason: Text
+
+
+class Done(Struct, frozen=True):
+    """The id of the participant or the trial that an action concerned."""
+
+    id: str
+
+
+@contextmanager
+def _at_field(field: str) -> Iterator[None]:
+    """Attribute the errors of a check to a field of the request."""
+    try:
+        yield
+    except Refused as refusal:
+        raise RouteError(refusal, 422, field=field) from None
+
+
+@asynccontextmanager
+async def _locked(context: Context, who: bytes) -> AsyncIterator[tuple[SiteLog, Participant]]:
+    """Yield the open log of a participant whom the caller may see, and their state while the log is locked."""
+    trial = (await own_participant(context, who)).trial
+    async with SiteLog.of_trial(context.database, trial) as log:
+        await require_visible(context, log, who)
+        yield log, await own_participant(context, who)
+
+
+def _done(log: SiteLog, who: bytes) -> Response:
+    return Response(Done(who.hex()), patients=log.accounts_of([who]))
+
+
+def _new_key(context: Context) -> ParticipantKey:
+    return ParticipantKey(context.stable_secret("participant-code")[: secret_codes.SECRET_BYTES])
+
+
+async def _account(context: Context, reference: str) -> bytes | None:
+    if not reference.strip():
+        return None
+    account = await context.account(reference.strip())
+    if account is None or account not in await context.visible([account]):
+        raise RouteError(
+            Refused("records.not_a_patient", "no patient has this record number"), 422, field="patient"
+        )
+    await require_linkable(context.session, account)
+    return account
+
+
+async def consent(context: Context, request: Request) -> Response:
+    """Record a new participant's consent, and return their code."""
+    session, trial, asked, own = context.session, id_in(request), request.value, _new_key(context)
+    await require_site(context, trial)
+    patient, now_ms, name = await _account(context, asked.patient), await session.tip_ms(), asked.name.strip()
+    of_age_ms = asked.of_age and int(
+        datetime.combine(asked.of_age, time(), zone_of(context)).timestamp() * 1000
+    )
+    if of_age_ms is not None and of_age_ms <= now_ms:
+        raise RouteError(
+            BAD_TEXT("the day on which a child comes of age must be in the future"), 422, field="of_age"
+        )
+    async with SiteLog.of_trial(context.database, trial) as log:
+        if await session.state(PARTICIPANTS, own.participant) is None:
+            form = queries.form_to_sign(await queries.course(session, trial), asked.form, now_ms)
+            await _require_new(context, log, name, patient)
+            await log.know(
+                Person(participant=own.participant, name=name, of_age_ms=of_age_ms, patient=patient)
+            )
+            signed = own.consent(session.chain_id, trial, session.identity, form, until_ms=now_ms + DAY_MS)
+            await client.consent(session, signed)
+    await accounts.declare_retention(session)
+    return Response(Consented(own.participant.hex(), own.code), patients=[patient] if patient else [])
+
+
+async def _require_new(context: Context, log: SiteLog, name: str, patient: bytes | None) -> None:
+    """Refuse a name that is in use, and a patient who has consented and has not withdrawn."""
+    known = log.person(name)
+    if known is not None and await context.session.state(PARTICIPANTS, known.participant) is not None:
+        raise RouteError(NAME_TAKEN(name), 409, field="name")
+    for person in log.people.values():
+        if patient is not None and person.patient == patient:
+            earlier = await context.session.state(PARTICIPANTS, person.participant)
+            if earlier is not None and earlier.state != "left":
+                raise RouteError(
+                    ENROLLED_ALREADY(f"the patient takes part as {person.name}"), 409, field="patient"
+                )
+
+
+async def renew_consent(context: Context, request: Request) -> Response:
+    """Record consent to the current form, with the participant's code or with a new one."""
+    session, who, asked = context.session, id_in(request), request.value
+    if bool(asked.code) == asked.new_code:
+        raise RouteError(BAD_CODE("give either the participant's code or new_code"), 422, field="code")
+    async with _locked(context, who) as (log, one):
+        now_ms = await session.tip_ms()
+        form = queries.form_to_sign(await queries.course(session, one.trial), asked.form, now_ms)
+        if asked.new_code and await _awaits_hand_over(context, log, who, now_ms):
+            # This consent stays off the ledger for now, because its date would reveal a birthday.
+            own = await data_entry.grown(session, log, who, by=context.caller.name, form=form)
+        else:
+            data_entry.require_own_consent(log, who, now_ms)
+            own = _new_key(context) if asked.new_code else _scanned_key(asked.code, one)
+            if (one.key, one.form) != (own.signing.public, form):
+                until_ms = now_ms + DAY_MS
+                signed = own.consent(
+                    session.chain_id, one.trial, one.site, form, until_ms=until_ms, participant=who
+                )
+                await client.consent(session, signed)
+        return Response(
+            Consented(who.hex(), own.code if asked.new_code else None), patients=log.accounts_of([who])
+        )
+
+
+async def _awaits_hand_over(context: Context, log: SiteLog, who: bytes, now_ms: int) -> bool:
+    """Return whether a participant has come of age, and the ledger does not have their own key yet."""
+    of_age_ms = log.people[who].of_age_ms
+    if of_age_ms is None or now_ms < of_age_ms:
+        return False
+    if (who, OWN_CONSENT) not in log.standing:
+        return True
+    return (
+        await context.session.state(SPEAKERS, participant_of(data_entry.own_consent(log, who).body.key))
+        is None
+    )
+
+
+def _scanned_key(code: str, one: Participant) -> ParticipantKey:
+    with _at_field("code"):
+        own = participant_key.read(code)
+        if own.signing.public != one.key:
+            raise BAD_CODE("it is not this participant's current code")
+    return own
+
+
+async def enrol(context: Context, request: Request) -> Response:
+    """Enrol a participant who has consented."""
+    session, who, tag = context.session, id_in(request), None
+    async with _locked(context, who) as (log, one):
+        if one.state == "enrolled":
+            return _done(log, who)
+        data_entry.require_own_consent(log, who, await session.tip_ms())
+        patient = await accounts.account_for_enrolment(session, log, who, None)
+    if identifier := request.value.identifier.strip():
+        with _at_field("identifier"):
+            scheme, _, written = identifier.partition(":")
+            number = official_number(scheme, written)
+        tag = national_identifiers.tagger(
+            session, number, await patients.all_members(session), patient=patient
+        )
+    await client.enrol(session, who, tag)
+    return _done(log, who)
+
+
+async def randomise(context: Context, request: Request) -> Response:
+    """Give a participant the next position in their stratum. The response does not reveal the arm."""
+    who, stratum = id_in(request), request.value.stratum
+    async with _locked(context, who) as (log, one):
+        data_entry.require_own_consent(log, who, await context.session.tip_ms())
+        if one.place is None:
+            await client.randomise(context.session, who, stratum)
+        elif one.stratum != stratum:
+            raise ASSIGNED_ALREADY("in another stratum")
+        return _done(log, who)
+
+
+async def withdraw(context: Context, request: Request) -> Response:
+    """Withdraw a participant. Their data is kept."""
+    who = id_in(request)
+    async with _locked(context, who) as (log, one):
+        if one.state != "left":
+            await client.discharge(context.session, who)
+        return _done(log, who)
+
+
+async def enter(context: Context, request: Request) -> Response:
+    """Add values to the audit trail in the caller's name. If one of them is invalid, none is added."""
+    who, recent = id_in(request), data_entry.ParticipantCache()
+    async with _locked(context, who) as (log, _):
+        for item, value in request.value.values.items():
+            with _at_field(item):
+                require_text("the value's name", item)
+                require_text("the value", value)
+                if item == OWN_CONSENT:
+                    raise BAD_TEXT(f"the name {item} is reserved")
+            if (known := log.standing.get((who, item))) and known.value != value:
+                raise RouteError(ENTERED_ALREADY(f"{item}, by entry {known.number}"), 409, field=item)
+        for item, value in request.value.values.items():
+            if (who, item) not in log.standing:
+                await data_entry.enter(
+                    context.session, log, who, item, value, by=context.caller.name, recent=recent
+                )
+        return _done(log, who)
+
+
+async def correct(context: Context, request: Request) -> Response:
+    """Correct a participant's value. The earlier value stays in the audit trail."""
+    who, asked = id_in(request), request.value
+    async with _locked(context, who) as (log, _):
+        entry = log.entries[asked.entry - 1] if asked.entry <= len(log.entries) else None
+        if entry is None or entry.participant != who or entry.what == OWN_CONSENT:
+            raise RouteError(UNKNOWN("the participant has no such entry"), 422, field="entry")
+        current = log.standing[who, entry.what]
+        if current.number != entry.number and (current.of, current.value) != (entry.number, asked.value):
+            raise RouteError(
+                ENTERED_ALREADY(f"entry {current.number} has already corrected it"), 409, field="entry"
+            )
+        await data_entry.correct(
+            context.session, log, asked.entry, asked.value, by=context.caller.name, reason=asked.reason
+        )
+        return _done(log, who)
+
+
+async def submit(context: Context, request: Request) -> Done:
+    """Submit a trial's new entries, encrypted for the sponsor and the monitors."""
+    trial = id_in(request)
+    await require_site(context, trial)
+    async with SiteLog.of_trial(context.database, trial) as log:
+        await client.record(context.session, trial, log)
+    return Done(trial.hex())

@@ -1,0 +1,702 @@
+"""Client functions for video visits, one per contract operation.
+
+    offered, _ = await offer(clinic, dora, licence, nine_o_clock, minutes=20, places=9, fee=Fee(euros, 40_00))
+    slip = await book(home, hours, 3, Letter("Ada Example", contact="+49 …"), region="DE-BY", voucher=code)
+    await join(home, slip)  # the patient, who thereby agrees to the consent form
+    await join(clinic, desk_of(dora, clinic.chain_id, offered), visit=slip.visit)
+    await end(clinic, desk, slip.visit, confirmed=confirming(home, slip), with_=[note, prescription, claim])
+
+Patients have no ledger identity. Their session can use any wallet, and an institution's node relays what their
+booking token signs. An escrowed fee is paid or refunded in the same transaction as the operation that decides it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from consilium.appkit import Waits, plugins
+from consilium.applications.visit import contract
+from consilium.applications.visit.client.queries import (
+    DAYS_MAX,
+    ListedOffer as ListedOffer,
+    VisitDetails as VisitDetails,
+    ended as ended,
+    form_of as form_of,
+    hours as hours,
+    load_visits as load_visits,
+    obstacles as obstacles,
+    show as show,
+    visits as visits,
+)
+from consilium.applications.visit.errors import BAD_LETTER, NOT_PAID
+from consilium.applications.visit.model import booking_note, booking_token
+from consilium.applications.visit.model.booking_note import Letter as Letter
+from consilium.applications.visit.model.booking_token import BookingToken as BookingToken
+from consilium.applications.visit.model.session_key import derive_session_key as derive_session_key
+from consilium.client import (
+    Act,
+    Carried,
+    CertifiedState,
+    Committed,
+    Session,
+    Wallet,
+    as_one,
+    carried,
+    carry,
+    deposits,
+    new_id,
+    private_data,
+    registry,
+    rehearse,
+    require_not_erased,
+)
+from consilium.contracts.api import DAY_MS, Attestation, attestation_digest
+from consilium.formats import money
+from consilium.ledger.api import VALIDITY_MAX_MS, Operation, Refused, SigningKey, codec
+
+READ_AT_ONCE: Final = 8
+"""The number of booking notes that are fetched concurrently."""
+
+_RULES: Final = registry.Registry((*registry.CONTRACTS, contract.CONTRACT))
+
+
+class Fee(NamedTuple):
+    """A fee in minor units of a currency. A patient can cancel for free until `notice_ms` before the start."""
+
+    currency: bytes
+    amount: int
+    notice_ms: int = DAY_MS
+
+
+# --- issuers and clinics --------------------------------------------------------------------------------------------
+
+
+async def permit(session: Session, practitioner: bytes, region: str, until_ms: int) -> Committed:
+    """Authorise a practitioner to see patients in a region until `until_ms`. Requires the issuer role.
+
+    Args:
+        practitioner: The practitioner's id.
+        region: The region's code. A country covers its subdivisions.
+        until_ms: The end time, in milliseconds since 1970. A time in the past revokes the permit.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `identity.role_missing`, `visit.not_permitted`, `visit.permitted_by_another`, and as
+            `Session.submit`.
+    """
+    return await _submit(session, "visit.permit", contract.Permit(practitioner, region, until_ms))
+
+
+async def form(session: Session, document: bytes) -> Committed:
+    """Set the published consent form that a clinic's patients agree to by joining.
+
+    Args:
+        document: The digest of the published form.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `documents.withdrawn`, `visit.not_the_clinic`, and as `Session.submit`.
+    """
+    return await _submit(session, "visit.form", contract.UseForm(document))
+
+
+async def offer(
+    session: Session,
+    practitioner: Wallet,
+    licence: bytes,
+    from_ms: int,
+    *,
+    minutes: int,
+    places: int,
+    fee: Fee | None = None,
+    who: bytes | None = None,
+) -> tuple[bytes, Committed]:
+    """Offer a practitioner's slots as a clinic.
+
+    `derive_session_key` derives the offer's session key.
+
+    Args:
+        practitioner: The practitioner's wallet, which must hold the licence's key.
+        licence: The licence's id.
+        from_ms: The start of the first slot, in milliseconds since 1970.
+        minutes: The length of each slot.
+        places: The number of consecutive slots.
+        fee: The fee and cancellation notice. None means that visits are free.
+        who: The identity that `practitioner` signs for. The default is its own.
+
+    Returns:
+        The offer's id and the committed transaction.
+
+    Raises:
+        Refused: `visit.bad_hours`, `visit.not_licensed`, `visit.overlapping`, `visit.not_the_clinic`, `visit.taken`,
+            and as `Session.submit`.
+    """
+    identifier = new_id()
+    plain = contract.Offer(
+        offer=identifier,
+        licence=licence,
+        desk=derive_session_key(practitioner, session.chain_id, identifier).public,
+        from_ms=from_ms,
+        minutes=minutes,
+        places=places,
+        currency=None if fee is None else fee.currency,
+        fee=0 if fee is None else fee.amount,
+        notice_ms=0 if fee is None else fee.notice_ms,
+        witness=None,
+    )
+    digest = attestation_digest(
+        chain_id=session.chain_id, sender=session.identity, operation="visit.offer", body=plain
+    )
+    word = Attestation(
+        who or practitioner.identity, practitioner.signing.public, practitioner.signing.sign(digest)
+    )
+    return identifier, await offer_signed(session, msgspec.structs.replace(plain, witness=word))
+
+
+async def offer_signed(session: Session, body: contract.Offer) -> Committed:
+    """Submit an offer that the practitioner co-signed on their own device.
+
+    Args:
+        body: The offer with the practitioner's co-signature.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.bad_hours`, `visit.not_licensed`, `visit.overlapping`, `visit.not_the_clinic`, `visit.taken`,
+            and as `Session.submit`.
+    """
+    return await _submit(session, "visit.offer", body)
+
+
+async def withdraw(session: Session, identifier: bytes) -> Committed:
+    """Close an offer to new bookings. The practitioner's time is released once no slot is booked.
+
+    Args:
+        identifier: The offer's id.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, and as `Session.submit`.
+    """
+    return await _submit(session, "visit.withdraw", contract.Withdraw(identifier))
+
+
+async def clear(session: Session, *ids: bytes) -> Committed:
+    """Remove visits and offers that ended at least thirty days ago, and skip the rest. Anyone can call this.
+
+    Args:
+        ids: The ids of the visits and offers.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.stands`, and as `Session.submit`.
+    """
+    return await _submit(session, "visit.clear", contract.Clear(list(ids)))
+
+
+# --- booking --------------------------------------------------------------------------------------------------------
+
+
+async def book(
+    session: Session,
+    found: ListedOffer,
+    place: int,
+    written: Letter,
+    *,
+    region: str,
+    voucher: str | None = None,
+    payer: bytes | None = None,
+    own: BookingToken | None = None,
+) -> BookingToken:
+    """Book a slot for a patient.
+
+    Args:
+        found: The offer.
+        place: The slot's number within the offer, from 0.
+        written: The patient's booking note. If it names the session's patient, it is deposited in the clinic's
+            database, where that patient's erasure reaches it.
+        region: The code of the region in which the patient will be.
+        voucher: The code of the voucher from which the fee is held.
+        payer: The id of a payer that has already put the fee in escrow, in place of a voucher.
+        own: A saved token, for a retry: the slot is booked only once. None creates a new token.
+
+    Returns:
+        The token that authorises all the patient's later steps.
+
+    Raises:
+        Refused: `visit.not_paid`, `visit.taken`, other `visit.*` codes, `accounts.*`, `carrying.*`.
+    """
+    made, clinic = own or booking_token.new(), found.offer.clinic
+    before = None if own is None else await session.state(contract.VISITS, own.visit)
+    if before is not None:
+        if (before.offer, before.place) != (found.id, place):
+            raise contract.SLIP_USED(made.visit.hex())
+        await write_again(session, VisitDetails(made.visit, before, found.offer), written, made)
+        return made
+    known = await session.identity_of(clinic)
+    sealed = booking_note.seal(written, made, known.encryption_key)
+    if written.patient is not None:
+        await require_not_erased(session, written.patient)
+        ticket, until_ms = (
+            booking_note.ticket_of(written, made),
+            found.begins_ms(place + 1) + contract.KEPT_MS,
+        )
+        text = booking_note.to_text(written)
+        deposit = deposits.Deposit(written.patient, "visit", made.visit, ticket, text, until_ms)
+        if await deposits.store(session, clinic, deposit):
+            sealed = booking_note.seal(_pointer(written, made), made, known.encryption_key)
+    soon = await session.tip_ms() + VALIDITY_MAX_MS
+    bare = contract.Book(
+        offer=found.id,
+        place=place,
+        key=made.signing.public,
+        region=region,
+        form=await form_of(session, clinic),
+        text=private_data.letter_digest(sealed),
+        payer=payer,
+        act=carried.UNSIGNED,
+    )
+    acts: list[Carried[Any]] = [_signed(session, made.signing, "visit.book", bare, soon, clinic)]
+    if found.offer.currency is not None and payer is None:
+        acts.insert(0, await _pledged(session, found, place, made, voucher, soon))
+    await _carried(session, acts, clinic)
+    await private_data.leave(await _in_time(session), (), contract.LETTER, made.visit, sealed, made.signing)
+    return made
+
+
+async def write_again(session: Session, found: VisitDetails, written: Letter, own: BookingToken) -> None:
+    """Resend the booking note of a visit after an interrupted booking.
+
+    Args:
+        found: The visit's details.
+        written: The patient's booking note.
+        own: The patient's booking token.
+
+    Raises:
+        Refused: `visit.bad_letter` if it differs.
+    """
+    known = await session.identity_of(found.visit.clinic)
+    forms = (booking_note.seal(one, own, known.encryption_key) for one in (written, _pointer(written, own)))
+    sealed = next((one for one in forms if private_data.letter_digest(one) == found.visit.text), None)
+    if sealed is None:
+        raise BAD_LETTER("the visit was booked with different details")
+    await private_data.leave(await _in_time(session), (), contract.LETTER, own.visit, sealed, own.signing)
+
+
+def _pointer(written: Letter, own: BookingToken) -> Letter:
+    """Return the note that stands for a deposited one."""
+    return Letter(deposits.pointer(booking_note.ticket_of(written, own)))
+
+
+async def _pledged(
+    session: Session, found: ListedOffer, place: int, own: BookingToken, voucher: str | None, soon: int
+) -> Carried[Any]:
+    """Sign the operation that holds the fee from a voucher, which precedes the booking. Raises `visit.not_paid`."""
+    until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
+    funds = None if voucher is None else await plugins.offered("funds")(session, voucher)
+    if funds is None:
+        raise NOT_PAID("" if voucher is None else "nothing is left of the voucher")
+    if funds.currency.id != found.offer.currency:
+        raise NOT_PAID(f"the voucher is in {funds.code}, and the fee in another currency")
+    if funds.amount < found.offer.fee or funds.until_ms < until_ms:
+        there, fee = (money.written(one, funds.currency.digits) for one in (funds.amount, found.offer.fee))
+        raise NOT_PAID(
+            f"the voucher has {there} {funds.code} until {funds.until_ms} ms, "
+            f"and the visit takes {fee} {funds.code} until {until_ms} ms"
+        )
+    waits = Waits(found.offer.clinic, found.offer.fee, contract.OWED.name, own.visit, until_ms)
+    signed: Carried[Any] = plugins.offered("pledge")(voucher, session.chain_id, waits, soon)
+    return signed
+
+
+async def read_letter(session: Session, found: VisitDetails, own: BookingToken | None = None) -> Letter:
+    """Fetch and decrypt a booking note, as the clinic or with the token.
+
+    Args:
+        found: The visit's details.
+        own: The patient's booking token, or None for the clinic.
+
+    Returns:
+        The booking note.
+
+    Raises:
+        Refused: `letters.*` or `visit.bad_letter`.
+    """
+    key = None if own is None else own.signing
+    sealed = await private_data.fetch(
+        await _in_time(session), (), contract.LETTER, found.id, key, digest=found.visit.text
+    )
+    if own is not None:
+        note = booking_note.open_as_patient(sealed, own)
+    else:
+        note = booking_note.open_as_clinic(sealed, session.wallet.encryption)
+    text = await deposits.resolve(session, found.visit.clinic, note.name)
+    if text is None:
+        return Letter(deposits.DELETED)
+    return note if text == note.name else booking_note.from_text(text)
+
+
+async def letters_of(
+    session: Session, found: Sequence[VisitDetails], own: BookingToken | None = None
+) -> dict[bytes, Letter]:
+    """Return booking notes by visit id, as the clinic or with a token.
+
+    Notes that have not arrived or cannot be decrypted are omitted, because a visit can take place without one.
+
+    Args:
+        found: The visits.
+        own: The patient's booking token, or None for the clinic.
+
+    Returns:
+        The readable notes by visit id.
+
+    Raises:
+        Refused: `rpc.*`.
+    """
+    turn = asyncio.Semaphore(READ_AT_ONCE)
+
+    async def read(one: VisitDetails) -> tuple[bytes, Letter | None]:
+        async with turn:
+            try:
+                return one.id, await read_letter(session, one, own)
+            except Refused as refusal:
+                if refusal.code.startswith("rpc."):
+                    raise
+                return one.id, None
+
+    read_all = await asyncio.gather(*map(read, found))
+    return {visit: wrote for visit, wrote in read_all if wrote is not None}
+
+
+# --- the visit ------------------------------------------------------------------------------------------------------
+
+
+async def join(
+    session: Session,
+    who: BookingToken | SigningKey,
+    *,
+    visit: bytes | None = None,
+    agreed: bytes | None = None,
+) -> Committed:
+    """Check in to a visit, as the patient or the clinician.
+
+    A patient thereby agrees to the clinic's consent form.
+
+    Args:
+        who: The patient's booking token or the clinician's session key.
+        visit: The visit's id, which only a clinician must pass.
+        agreed: The digest of the consent form that the patient read. The default is the current one.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.*`, `carrying.*`.
+    """
+    named = who.visit if isinstance(who, BookingToken) else visit
+    if named is None:
+        raise contract.UNKNOWN("a clinician must give the visit's id")
+    found = await show(session, named)
+    read = agreed or await form_of(session, found.visit.clinic)
+    side: contract.Side = "patient" if isinstance(who, BookingToken) else "clinician"
+    body = contract.Join(named, side, read, carried.UNSIGNED)
+    return await _sign_and_relay(
+        session, who.signing if isinstance(who, BookingToken) else who, "visit.join", body, found
+    )
+
+
+async def join_signed(session: Session, body: contract.Join) -> Committed:
+    """Submit an attendance that was signed on the patient's or the clinician's own device.
+
+    Args:
+        body: The signed operation.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.*`, `carried.*`, and as `Session.submit`.
+    """
+    return await _submit(session, "visit.join", body)
+
+
+async def end(
+    session: Session,
+    desk: SigningKey,
+    visit: bytes,
+    *,
+    missed: bool = False,
+    confirmed: Carried[contract.Confirm] | None = None,
+    with_: Sequence[Act] = (),
+) -> Committed:
+    """Record a visit as completed or missed, as its clinic with the clinician's session key (`desk`).
+
+    Args:
+        desk: The clinician's session key for the offer.
+        visit: The visit's id.
+        missed: Whether the visit was missed.
+        confirmed: The patient's signed confirmation from `confirming`, which makes the fee payable immediately.
+        with_: Further calls for the same transaction, such as a note, prescription or claim. Each gets its own
+            session and submits once.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: as `end_signed`.
+    """
+    soon = await session.tip_ms() + VALIDITY_MAX_MS
+    said = contract.End(visit, missed, carried.UNSIGNED)
+    body = _signed(session, desk, "visit.end", said, soon, session.identity).body
+    return await end_signed(session, body, None if confirmed is None else confirmed.body, with_=with_)
+
+
+async def end_signed(
+    session: Session,
+    said: contract.End,
+    confirmed: contract.Confirm | None = None,
+    *,
+    with_: Sequence[Act] = (),
+) -> Committed:
+    """End a visit like `end`, with signatures that the clinician and patient made on their own devices.
+
+    Args:
+        said: The body of `visit.end`, signed by the clinician.
+        confirmed: The patient's signed confirmation, if there is one.
+        with_: Further calls for the same transaction, such as a claim.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.form_out_of_date`,
+            `visit.not_licensed`, `visit.not_permitted`, `visit.not_joined`, `visit.nobody_waited`, and as
+            `Session.submit`.
+    """
+    operations = [registry.operation("visit.end", said)]
+    if confirmed is not None:
+        operations.append(registry.operation("visit.confirm", confirmed))
+    acts: list[Act] = [partial(_dry_run_and_submit, operations=operations), *with_]
+    if said.missed or confirmed is not None:
+        acts.insert(1, _collecting(said.visit))
+    return await _together(session, *acts)
+
+
+def confirming(session: Session, own: BookingToken, not_after_ms: int) -> Carried[contract.Confirm]:
+    """Sign a patient's confirmation that the visit took place, for the clinic to submit with `end`.
+
+    Args:
+        own: The patient's booking token.
+        not_after_ms: When the signature expires, in milliseconds since 1970.
+
+    Returns:
+        The signed confirmation.
+    """
+    body = contract.Confirm(own.visit, carried.UNSIGNED)
+    return _signed(session, own.signing, "visit.confirm", body, not_after_ms, None)
+
+
+async def confirm(session: Session, own: BookingToken) -> Committed:
+    """Confirm as the patient, after the visit has ended, that it took place.
+
+    Args:
+        own: The patient's booking token.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.closed`, `carrying.*`.
+    """
+    body = contract.Confirm(own.visit, carried.UNSIGNED)
+    return await _sign_and_relay(session, own.signing, "visit.confirm", body, await show(session, own.visit))
+
+
+async def object(session: Session, own: BookingToken) -> Committed:  # named after its operation
+    """Dispute as the patient, within a day, that the visit took place. No fee is then owed.
+
+    Args:
+        own: The patient's booking token.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.closed`, `carrying.*`.
+    """
+    body = contract.Object(own.visit, carried.UNSIGNED)
+    return await _sign_and_relay(session, own.signing, "visit.object", body, await show(session, own.visit))
+
+
+async def cancel(session: Session, who: BookingToken | bytes) -> Committed:
+    """Cancel a visit: as the patient with the token before it begins, or as the clinic by its id.
+
+    If the clinic cancels, no fee is owed and the escrow is refunded immediately.
+
+    Args:
+        who: The patient's booking token, or the visit's id for the clinic.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.begun`, `carrying.*`.
+    """
+    if isinstance(who, BookingToken):
+        body = contract.Cancel(who.visit, carried.UNSIGNED)
+        return await _sign_and_relay(
+            session, who.signing, "visit.cancel", body, await show(session, who.visit)
+        )
+    cancelling = [registry.operation("visit.cancel", contract.Cancel(who, None))]
+    return await _together(session, partial(_dry_run_and_submit, operations=cancelling), _waiving(who))
+
+
+async def settle(session: Session, visit: bytes, *, with_: Sequence[Act] = ()) -> Committed:
+    """Collect a visit's fee as its clinic, once the patient's day to object has passed.
+
+    Args:
+        visit: The visit's id.
+        with_: Further calls for the same transaction, such as a claim.
+
+    Returns:
+        The committed transaction.
+
+    Raises:
+        Refused: `visit.unknown`, `visit.not_the_clinic`, `visit.closed`, `visit.not_yet`, and as `Session.submit`.
+    """
+    settling = [registry.operation("visit.settle", contract.Settle(visit))]
+    acts: list[Act] = [partial(_dry_run_and_submit, operations=settling), _collecting(visit), *with_]
+    return await _together(session, *acts)
+
+
+async def tidy(session: Session) -> list[VisitDetails]:
+    """Settle or refund a clinic's visits of the past two and next six weeks, wherever possible.
+
+    Returns:
+        The affected visits in their previous state.
+
+    Raises:
+        Refused: as `tidy_one`.
+    """
+    time_ms = await session.tip_ms()
+    from_ms = time_ms - contract.SETTLE_MS - DAY_MS
+    found = await visits(session, session.identity, from_ms, from_ms + DAYS_MAX * DAY_MS)
+    return [one for one in found if await tidy_one(session, one, time_ms)]
+
+
+async def tidy_one(session: Session, found: VisitDetails, time_ms: int) -> bool:
+    """Settle or refund one visit as of a block time, and return whether there was anything to do.
+
+    Args:
+        found: The visit's details.
+        time_ms: The block time, in milliseconds since 1970.
+
+    Returns:
+        True if the visit was settled or cancelled, or its fee was collected or refunded.
+
+    Raises:
+        Refused: as `settle` and `cancel`.
+    """
+    follows = found.follows(time_ms)
+    if follows == "settle":
+        await settle(session, found.id)
+    elif follows == "free" and found.visit.state == "booked":
+        await cancel(session, found.id)
+    else:
+        return await _release_escrow(session, found)
+    return True
+
+
+async def _release_escrow(session: Session, found: VisitDetails) -> bool:
+    """Collect or refund any fee still in escrow for a settled or cancelled visit, and return whether there was one."""
+    if found.offer is None or not found.offer.fee:
+        return False
+    if found.visit.state == "cancelled":
+        return bool(await plugins.offered("waive")(session, found.id))
+    return found.visit.settled and bool(await plugins.offered("collect")(session, found.id))
+
+
+# --- internal ---------------------------------------------------------------------------------------------------------
+
+
+async def _together(session: Session, *acts: Act) -> Committed:
+    """Run calls as one transaction and return the first one's result."""
+    done: Committed = (await as_one(session, *acts))[0]
+    return done
+
+
+async def _in_time(session: Session) -> Session:
+    """Return a copy of the session that uses the network's time, because a phone's clock may be hours off."""
+    time_ms = await session.tip_ms()
+    return Session(
+        session.rpc, session.genesis, session.wallet, clock_ms=lambda: time_ms, sender=session.identity
+    )
+
+
+def _collecting(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
+    """Return a call that collects the fee with the fact that the preceding operation creates."""
+    return lambda part: plugins.offered("collect")(part, visit, is_seen=False)
+
+
+def _waiving(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
+    return lambda part: plugins.offered("waive")(part, visit)
+
+
+def _signed(
+    session: Session, key: SigningKey, name: str, body: Any, not_after_ms: int, carrier: bytes | None
+) -> Carried[Any]:
+    return carried.sign(key, session.chain_id, name, body, not_after_ms=not_after_ms, carrier=carrier)
+
+
+async def _sign_and_relay(
+    session: Session, key: SigningKey, name: str, body: Any, found: VisitDetails
+) -> Committed:
+    """Sign an operation with a patient's or clinician's key, and relay it through the clinic or else this node.
+
+    The fallback stops a clinic from preventing a patient from joining or objecting.
+    """
+    soon = await session.tip_ms() + VALIDITY_MAX_MS
+    said = _signed(session, key, name, msgspec.structs.replace(body, act=carried.UNSIGNED), soon, None)
+    with suppress(Refused):  # the clinic may be down or dishonest, so try another institution
+        return await _carried(session, [said], found.visit.clinic)
+    return await _carried(session, [said])
+
+
+async def _carried(
+    session: Session, acts: Sequence[Carried[Any]], institution: bytes | None = None
+) -> Committed:
+    """Relay signed operations, and wait until this session's own node has certified them."""
+    done = await carry(session.rpc, acts, institution=institution)
+    return await session.rpc.wait(done.id, certified=True)
+
+
+async def _submit(session: Session, name: str, body: codec.Wire) -> Committed:
+    return await _dry_run_and_submit(session, [registry.operation(name, body)])
+
+
+async def _dry_run_and_submit(session: Session, operations: Sequence[Operation]) -> Committed:
+    """Dry-run operations and then submit them, because a rejected transaction stays in the chain permanently."""
+    await rehearse(session, _RULES, operations, CertifiedState(session.rpc), await _next_block_ms(session))
+    return await session.submit(operations, certified=True)
+
+
+async def _next_block_ms(session: Session) -> int:
+    """Estimate the next block's time, so that a dry run need not wait for an idle network's half-minute block."""
+    said = await session.rpc.status()
+    tip_ms, clock = int(said["tip_time_ms"]), said.get("clock") or {}
+    return max(tip_ms, int(clock["time_ms"])) if clock.get("quorum") else tip_ms

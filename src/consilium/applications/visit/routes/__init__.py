@@ -1,0 +1,255 @@
+"""The HTTP interface with which a clinic's own system books visits and records attendance and outcomes.
+
+A clinician signs on their own device, as in the portal. Each write reads the ledger first, so a retry changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.appkit import Context, Request, Role, Route, RouteError, Routes
+from consilium.applications.visit import client, contract
+from consilium.applications.visit.client import VisitDetails
+from consilium.applications.visit.errors import BAD_CODE
+from consilium.applications.visit.model import booking_token
+from consilium.applications.visit.model.booking_note import REASON_CHARS_MAX, Letter, Line
+from consilium.applications.visit.model.booking_token import BookingToken
+from consilium.applications.visit.routes import staff
+from consilium.contracts.api import DAY_MS
+from consilium.formats import secret_codes
+from consilium.ledger.api import OPERATION_BODY_BYTES_MAX, Refused, codec
+
+
+class Period(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The number of days from now."""
+
+    days: Annotated[int, msgspec.Meta(ge=1, le=42)] = 14
+
+
+class Slot(msgspec.Struct, frozen=True):
+    """A free slot. `fee` is in minor units."""
+
+    offer: str
+    place: int
+    practitioner: str
+    begins_ms: int
+    minutes: int
+    fee: int
+
+
+class Booking(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A booking for a patient. `region` is where they will be, and a slot with a fee needs the id of a `payer`."""
+
+    offer: staff.Id
+    place: Annotated[int, msgspec.Meta(ge=0, lt=contract.PLACES_MAX)]
+    name: Line
+    region: Annotated[str, msgspec.Meta(pattern=r"^[A-Z]{2}(-[A-Z0-9]{1,3})?\Z")]
+    born: Line = ""
+    contact: Line = ""
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)] = ""
+    payer: staff.Id | None = None
+
+
+class Token(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The patient's booking code."""
+
+    token: Annotated[str, msgspec.Meta(max_length=1_024)]
+
+
+class SignedJoin(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The hexadecimal body of a `visit.join` that the clinician's key for the offer has signed."""
+
+    join: staff.Body
+
+
+class Visit(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A visit's state. Only the response to a booking has the `token`, which belongs to the patient."""
+
+    id: str
+    state: str
+    begins_ms: int
+    has_patient_joined: bool
+    has_clinician_joined: bool
+    token: str = ""
+
+
+async def slots(context: Context, request: Request) -> list[Slot]:
+    """List the clinic's free slots."""
+    session, now_ms = context.session, await context.session.tip_ms()
+    offers = await client.hours(
+        session, session.identity, now_ms - DAY_MS, now_ms + request.parameters.days * DAY_MS
+    )
+    return [
+        Slot(
+            one.id.hex(),
+            place,
+            one.offer.practitioner.hex(),
+            one.begins_ms(place),
+            one.offer.minutes,
+            one.offer.fee,
+        )
+        for one in offers
+        for place in one.free(now_ms)
+    ]
+
+
+async def book(context: Context, request: Request) -> Visit:
+    """Book a slot. The token is the same in each retry, and the ledger accepts a token only once."""
+    session, asked = context.session, request.value
+    offered = await session.state(contract.OFFERS, bytes.fromhex(asked.offer))
+    if offered is None or offered.clinic != session.identity:
+        raise RouteError(contract.UNKNOWN("this clinic has no such offer"), 422, field="offer")
+    token = BookingToken(context.stable_secret("token")[: secret_codes.SECRET_BYTES])
+
+    async def submit() -> None:
+        await client.book(
+            session,
+            client.ListedOffer(bytes.fromhex(asked.offer), offered),
+            asked.place,
+            Letter(asked.name, asked.born, asked.contact, asked.reason),
+            region=asked.region,
+            payer=None if asked.payer is None else bytes.fromhex(asked.payer),
+            own=token,
+        )
+
+    try:
+        await submit()
+    except Refused:
+        if await session.state(contract.VISITS, token.visit) is None:
+            raise
+        await submit()  # An earlier attempt has committed meanwhile. This only delivers the booking note.
+    return msgspec.structs.replace(_described(await client.show(session, token.visit)), token=token.code)
+
+
+async def read(context: Context, request: Request) -> Visit:
+    """Return one of the clinic's visits."""
+    return _described(await _load(context, request))
+
+
+async def patient_joins(context: Context, request: Request) -> Visit:
+    """Check the patient in, who thereby agrees to the clinic's consent form."""
+    token = _token(request)
+    return await _advance(
+        context, request, lambda one: one.patient_ms is not None, lambda: client.join(context.session, token)
+    )
+
+
+async def clinician_joins(context: Context, request: Request) -> Visit:
+    """Submit the clinician's signed attendance."""
+    body = codec.decode(bytes.fromhex(request.value.join), contract.Join, OPERATION_BODY_BYTES_MAX)
+    if (body.visit.hex(), body.side) != (request.path["id"], "clinician"):
+        raise RouteError(
+            contract.UNKNOWN("it is not the clinician's attendance at this visit"), 422, field="join"
+        )
+    return await _advance(
+        context,
+        request,
+        lambda one: one.clinician_ms is not None,
+        lambda: client.join_signed(context.session, body),
+    )
+
+
+async def end(context: Context, request: Request) -> Visit:
+    """Submit the clinician's signed outcome, and the patient's signed confirmation if there is one."""
+    body = codec.decode(bytes.fromhex(request.value.end), contract.End, OPERATION_BODY_BYTES_MAX)
+    if body.visit.hex() != request.path["id"]:
+        raise RouteError(contract.UNKNOWN("it is the outcome of another visit"), 422, field="end")
+    states = (
+        ("missed",) if body.missed else ("kept",) if request.value.confirm else ("ended", "disputed", "kept")
+    )
+    return await _advance(
+        context, request, lambda one: one.state in states, lambda: staff.end(context.desk, request.value)
+    )
+
+
+async def cancel(context: Context, request: Request) -> Visit:
+    """Cancel a visit at no charge to the patient."""
+    visit = (await _load(context, request)).id
+    return await _advance(
+        context, request, lambda one: one.state == "cancelled", lambda: client.cancel(context.session, visit)
+    )
+
+
+async def _advance(
+    context: Context,
+    request: Request,
+    is_done: Callable[[contract.Visit], bool],
+    submit: Callable[[], Awaitable[object]],
+) -> Visit:
+    """Submit an operation unless it has taken effect. An earlier attempt may also commit while this one runs."""
+    if not is_done((await _load(context, request)).visit):
+        try:
+            await submit()
+        except Refused:
+            if not is_done((await _load(context, request)).visit):
+                raise
+    return await read(context, request)
+
+
+async def _load(context: Context, request: Request) -> VisitDetails:
+    with suppress(msgspec.ValidationError):
+        found = await client.show(
+            context.session, bytes.fromhex(msgspec.convert(request.path["id"], staff.Id))
+        )
+        if found.visit.clinic == context.session.identity:
+            return found
+    raise contract.UNKNOWN("this clinic has no such visit")
+
+
+def _token(request: Request) -> BookingToken:
+    token = booking_token.read(request.value.token)
+    if token.visit.hex() != request.path["id"]:
+        raise RouteError(BAD_CODE("it is the code of another visit"), 422, field="token")
+    return token
+
+
+def _described(found: VisitDetails) -> Visit:
+    visit = found.visit
+    return Visit(
+        found.id.hex(),
+        visit.state,
+        visit.from_ms,
+        visit.patient_ms is not None,
+        visit.clinician_ms is not None,
+    )
+
+
+ROUTES: Final = Routes(
+    permissions={
+        "book": "List slots, book and cancel visits, and check patients in.",
+        "conduct": "Submit a clinician's signed attendance and outcome.",
+    },
+    roles={"reception": Role("Reception", ("book",)), "clinician": Role("Clinician", ("book", "conduct"))},
+    statuses={contract.UNKNOWN.code: 404, contract.NOT_THE_CLINIC.code: 403},
+    routes=(
+        Route("GET", "slots", slots, "book", "List the free slots.", query=Period, returns=list[Slot]),
+        Route("POST", "visits", book, "book", "Book a slot.", body=Booking, returns=Visit, status=201),
+        Route("GET", "visits/{id}", read, ("book", "conduct"), "Read a visit.", returns=Visit),
+        Route(
+            "POST",
+            "visits/{id}/check-in",
+            patient_joins,
+            "book",
+            "Check the patient in.",
+            body=Token,
+            returns=Visit,
+        ),
+        Route(
+            "POST",
+            "visits/{id}/join",
+            clinician_joins,
+            "conduct",
+            "Record the clinician's attendance.",
+            body=SignedJoin,
+            returns=Visit,
+        ),
+        Route(
+            "POST", "visits/{id}/end", end, "conduct", "Record the outcome.", body=staff.Ending, returns=Visit
+        ),
+        Route("POST", "visits/{id}/cancel", cancel, "book", "Cancel a visit.", returns=Visit),
+    ),
+)
