@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from consilium.appkit import plugins
 from consilium.config.institution_wallet import InstitutionWallet
+from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.config.simulated_clock import node_clock
 from consilium.consensus.limits import ReplicaConfig
@@ -27,8 +29,10 @@ from consilium.node.membership.keys import node_key
 from consilium.node.mempool.pool import Mempool, MempoolLimits, is_spent
 from consilium.node.recovery import startup as recovery
 from consilium.node.recovery.state import RecoveryFile, RecoveryState
+from consilium.node.stores import disk
 from consilium.node.stores.disk import OpenStores, Stores, note_contradiction, open_envelopes, read_genesis
 from consilium.node.stores.promises import VoteLogWriter, promise_owner, recall
+from consilium.node.sync.snapshots import SnapshotSettings, StagingFolder
 from consilium.runtime.clock import ForwardClock, NodeClock, wall_ms, wall_ns
 from consilium.runtime.files import load_node_key, load_token
 from consilium.runtime.hardening import INSTITUTION_VARIABLE
@@ -65,6 +69,10 @@ class NodeResources:
     custody: CustodyStores
     recovery: RecoveryState
 
+    def test_ahead_ms(self) -> int:
+        """Return how far a test network's clock is ahead of this machine's."""
+        return 0 if self.test_clock is None else self.test_clock.ahead_ms
+
 
 def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeResources:
     """Open a node's files; `stack` closes them. Raises Refused `config.*`, `store.*`, `promise.*`, `wallet.*`,
@@ -93,7 +101,7 @@ def open_parts(config: Config, open_them: OpenStores, stack: ExitStack) -> NodeR
         note_contradiction(config, f"{refusal.code}: {refusal.detail}")
         raise
     promise = recovery.resume_vote_log(recoveries, promise, VoteLogWriter(stores.promises))
-    recovery.rewind_indexes(recoveries, chain, AnchorIndex(vault_disk))
+    recovery.rewind_indexes(recoveries, chain, AnchorIndex(vault_disk).rewind)
     return NodeResources(
         genesis=genesis,
         clock=clock,
@@ -144,6 +152,30 @@ def make_replica(config: Config, parts: NodeResources) -> Replica:
         ),
         # Abstain until the restart check completes (consensus/restart.py).
         abstain_below=NEVER,
+    )
+
+
+def snapshot_settings(config: Config) -> SnapshotSettings:
+    """Translate the configuration into the kernel's snapshot settings."""
+    trusted_header = config.sync.trusted_header
+    return SnapshotSettings(
+        interval_ms=config.storage.snapshot_every_s * 1_000,
+        may_fetch=config.sync.mode != "blocks",
+        gap_blocks=config.sync.snapshot_gap,
+        new_below_height=disk.LITTLE_HEIGHTS,
+        # An institution lists its patients' records and consents from events, which a snapshot does not contain.
+        needs_history=wallet_path(config).exists(),
+        trusted_header=bytes.fromhex(trusted_header) if trusted_header else None,
+    )
+
+
+def staging_folder(config: Config) -> StagingFolder:
+    """Return the operations on the folder into which this node fetches a snapshot."""
+    return StagingFolder(
+        exists=partial(disk.is_staging, config),
+        open=partial(disk.open_staging, config),
+        complete=partial(disk.complete_staging, config),
+        drop=partial(disk.drop_staging, config),
     )
 
 

@@ -6,9 +6,8 @@ The result depends only on the configuration and the ledger, so all nodes reach 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, Protocol
 
-from consilium.config.sections import PEERS_MAX, Peer
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import newest_key
 from consilium.ledger.validators import VALIDATORS_MAX, ValidatorSet
@@ -19,11 +18,24 @@ from consilium.runtime.logging.console import SENTENCES
 NAMED_MAX: Final = 6
 UNNAMED_CHARS: Final = 12
 GOVERNANCE: Final = "governance."
-MEMBERS_MAX: Final = PEERS_MAX + 2 * VALIDATORS_MAX + ballot.CANDIDATES_MAX
-"""The mesh's peer limit, which covers configured peers, two validator sets and all candidates."""
+LEDGER_MEMBERS_MAX: Final = 2 * VALIDATORS_MAX + ballot.CANDIDATES_MAX
+"""The most members that the ledger can name: two validator sets and all candidates."""
 
 
-def members(executor: Executor, configured: Sequence[Peer]) -> dict[bytes, Address | None]:
+class ConfiguredPeer(Protocol):
+    """A node that the operator has listed, with its address."""
+
+    @property
+    def key(self) -> bytes: ...
+
+    @property
+    def host(self) -> str: ...
+
+    @property
+    def port(self) -> int: ...
+
+
+def members(executor: Executor, configured: Sequence[ConfiguredPeer]) -> dict[bytes, Address | None]:
     """Keys, each with the address to dial where the configuration has one. Reads state: call it from a thread."""
     context, state = executor.context, executor.store.state
     known: dict[bytes, Address | None] = dict.fromkeys(context.validators.keys)

@@ -48,14 +48,18 @@ class VoteLogPersister(Protocol):
     def keep(self, promise: Promise, batches: Callable[[bytes], VerifiedBatch | None]) -> None: ...
 
 
-class InstitutionSubmitter(Protocol):
+class OperationSubmitter(Protocol):
+    """Submits operations for an institution, through `node.services.submitter` or a session with a remote node."""
+
+    async def submit(self, operation: Operation) -> str:
+        """Submit one operation and wait for its commit. Return "ok" or the error code."""
+        ...
+
+
+class InstitutionSubmitter(OperationSubmitter, Protocol):
     """Signs and submits operations for this node's institution, so that the kernel never holds its wallet."""
 
     @property
     def institution(self) -> bytes:
         """The 16-byte id of the institution."""
-        ...
-
-    async def submit(self, operation: Operation) -> str:
-        """Submit one operation and wait for its commit. Return "ok" or the error code."""
         ...

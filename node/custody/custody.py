@@ -17,6 +17,7 @@ from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.ledger.state import StateReader
 from consilium.node.consensus.executor import Executor
+from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.node.custody.custodian import Custodian, ShareCache
 from consilium.node.custody.dependencies import DependencyScans
 from consilium.node.custody.durability import Durability
@@ -30,7 +31,6 @@ from consilium.node.custody.resharing.exchange import KINDS as REPAIR_KINDS
 from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
-from consilium.node.services.submitter import Submitter
 from consilium.runtime.clock import monotonic_s
 from consilium.storage.kv import KeyValue
 from consilium.storage.pending_attestations import PendingErasures
@@ -90,7 +90,7 @@ class Custody:
         executor: Executor,
         stores: CustodyStores,
         peers: Peers,
-        submitter: Submitter | None,
+        submitter: InstitutionSubmitter | None,
         clear_beside: Callable[[], object],
         limits: CustodyLimits,
         metrics: Metrics,

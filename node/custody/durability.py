@@ -19,8 +19,8 @@ from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.holders import HolderLookup, Holders
+from consilium.node.custody.peer_messages import Holding
 from consilium.node.custody.replication import Replicator
-from consilium.node.peers.messages import Holding
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore

@@ -24,7 +24,7 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
 from consilium.node.custody.envelope_transfer import EnvelopeTransfer
 from consilium.node.custody.holders import HolderLookup, Holders
-from consilium.node.peers.messages import HOLDINGS_RECORDS_MAX
+from consilium.node.custody.peer_messages import HOLDINGS_RECORDS_MAX
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread

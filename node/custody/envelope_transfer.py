@@ -20,17 +20,17 @@ from consilium.ledger.errors import PeerFault, Refused
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.custody.holders import HolderLookup, Holders
-from consilium.node.peers.messages import (
+from consilium.node.custody.peer_messages import (
     HOLDINGS_BYTES_MAX,
+    HOLDINGS_FORMAT,
     LIMITS,
     EnvelopePiece,
     EnvelopeRequest,
     Holding,
     Holdings,
-    HoldingsAnswer,
     HoldingsAsk,
-    Kind,
 )
+from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
 from consilium.runtime.clock import monotonic_s
@@ -91,8 +91,7 @@ class EnvelopeTransfer:
         self._replies = asyncio.Semaphore(REPLIES_AT_ONCE)
         self._answering = asyncio.Semaphore(ANSWERED_AT_ONCE)
         self._requests = PeerRequests(
-            HoldingsAsk,
-            HoldingsAnswer,
+            HOLDINGS_FORMAT,
             peers,
             self._answer,
             at_once=WAITING_MAX,

@@ -25,7 +25,7 @@ from consilium.database import errors as database_errors
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import EVENT_BYTES_MAX, Event
-from consilium.node.services.submitter import OperationSubmitter
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore

@@ -21,7 +21,7 @@ from consilium.contracts.access.disclosures import (
 )
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
-from consilium.node.services.submitter import OperationSubmitter
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.runtime.retry import Retry
 from consilium.storage.releases import PendingRelease, ReleaseJournal
 

@@ -10,33 +10,40 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
 
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.peers.messages import (
-    LIMITS,
-    CallAnswer,
-    CallAsk,
-    HoldingsAnswer,
-    HoldingsAsk,
-    Kind,
-    LetterAnswer,
-    LetterAsk,
-    RepairAnswer,
-    RepairAsk,
-)
 from consilium.node.peers.port import Peers
 
 NONCE_BYTES: Final = 16
 UNSENT: Final = bytes(NONCE_BYTES)
 """The placeholder nonce of a request that has not been sent."""
 
-_Ask = TypeVar("_Ask", bound=HoldingsAsk | LetterAsk | CallAsk | RepairAsk)
+
+class PeerRequest(codec.Wire, frozen=True):
+    """The first field of every request. The response repeats it."""
+
+    nonce: codec.Bytes16
+
+
+_Ask = TypeVar("_Ask", bound=PeerRequest)
+
+
+@dataclass(frozen=True)
+class RequestFormat(Generic[_Ask]):
+    """The types, kinds and size limits of a request and its response, whose fields are `nonce` and `sealed`."""
+
+    request: type[_Ask]
+    request_kind: int
+    response: type[Any]
+    response_kind: int
+    limits: Mapping[int, int]
 
 
 class PeerRequests(Generic[_Ask]):
@@ -48,17 +55,14 @@ class PeerRequests(Generic[_Ask]):
 
     def __init__(
         self,
-        ask: type[_Ask],
-        answer: type[HoldingsAnswer] | type[LetterAnswer] | type[CallAnswer] | type[RepairAnswer],
+        wire_format: RequestFormat[_Ask],
         peers: Peers,
         answered: Callable[[bytes, _Ask], Awaitable[bytes | None]],
         *,
         at_once: int,
         of_peer: int,
     ) -> None:
-        self._ask: type[_Ask] = ask
-        self._answer = answer
-        self._kinds = _KINDS[ask]
+        self._format = wire_format
         self._peers = peers
         self._answered = answered
         self._at_once = at_once
@@ -81,7 +85,7 @@ class PeerRequests(Generic[_Ask]):
             async with asyncio.timeout(within_s), room:
                 self._open[nonce] = peer, waiting
                 body = codec.encode(msgspec.structs.replace(question, nonce=nonce))
-                return await waiting if self._peers.send(peer, self._kinds[0], body) else None
+                return await waiting if self._peers.send(peer, self._format.request_kind, body) else None
         except TimeoutError:
             return None
         finally:
@@ -95,13 +99,13 @@ class PeerRequests(Generic[_Ask]):
 
     def handle(self, peer: bytes, kind: int, body: bytes) -> None:
         """Handle a peer's request or response. Raises Refused if it is malformed."""
-        if kind == self._kinds[0]:
-            ask = codec.decode(body, self._ask, LIMITS[kind])
+        if kind == self._format.request_kind:
+            ask = codec.decode(body, self._format.request, self._format.limits[kind])
             if self._asking[peer] < self._of_peer and not self._asked.full():
                 self._asking[peer] += 1
                 self._asked.put_nowait((peer, ask))
             return
-        answer = codec.decode(body, self._answer, LIMITS[kind])
+        answer = codec.decode(body, self._format.response, self._format.limits[kind])
         asked, waiting = self._open.get(answer.nonce, (b"", None))
         if waiting is not None and asked == peer and not waiting.done():
             waiting.set_result(answer.sealed)
@@ -115,12 +119,6 @@ class PeerRequests(Generic[_Ask]):
                 said = None
             finally:
                 self._asking[peer] -= 1
-            self._peers.send(peer, self._kinds[1], codec.encode(self._answer(ask.nonce, said)))
-
-
-_KINDS: Final[dict[type[codec.Wire], tuple[Kind, Kind]]] = {
-    HoldingsAsk: (Kind.HOLDINGS_ASK, Kind.HOLDINGS_ANSWER),
-    LetterAsk: (Kind.LETTER_ASK, Kind.LETTER_ANSWER),
-    CallAsk: (Kind.CALL_ASK, Kind.CALL_ANSWER),
-    RepairAsk: (Kind.REPAIR_ASK, Kind.REPAIR_ANSWER),
-}
+            self._peers.send(
+                peer, self._format.response_kind, codec.encode(self._format.response(ask.nonce, said))
+            )

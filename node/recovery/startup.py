@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,7 +15,6 @@ from consilium.node.consensus.ports import VoteLogPersister
 from consilium.node.recovery.state import RecoveryStore
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
-from consilium.storage.vault.anchors import AnchorIndex
 
 DIVERGED: Final = "recovery.diverged"
 
@@ -75,13 +75,14 @@ def resume_vote_log(
     return promise
 
 
-def rewind_indexes(store: RecoveryStore, chain: ChainStore, anchors: AnchorIndex) -> None:
-    """Make the node process the blocks after a recovery's base, although it has seen others at those heights."""
+def rewind_indexes(store: RecoveryStore, chain: ChainStore, rewind: Callable[[Place], None]) -> None:
+    """Make the node process the blocks after a recovery's base, although it has seen others at those heights.
+
+    `rewind` must durably move each index of events back to the given position.
+    """
     state = store.load()
     passed = min(state.rewound, certified_in(chain.certificate(chain.tip.height)))
     new = [plan for plan in state.plans if plan.generation > passed]
     if new:
-        base = Place(min(plan.height for plan in new), EVENT_INDEX_LAST)
-        if anchors.followed() > base:
-            anchors.follow([], base, sync=True)
+        rewind(Place(min(plan.height for plan in new), EVENT_INDEX_LAST))
         store.save(replace(state, rewound=new[-1].generation))

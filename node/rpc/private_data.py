@@ -9,8 +9,8 @@ import msgspec
 from consilium.client.rpc import private_data_calls as values
 from consilium.client.rpc.private_data_calls import Letter, LetterValue
 from consilium.client.rpc.values import Hex32
-from consilium.node.peers.messages import LetterRequest
 from consilium.node.rpc.dispatch import Context, Method
+from consilium.node.services.private_data.peer_messages import LetterRequest
 
 
 class LeaveParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -29,14 +29,6 @@ class TransactionAdmission(Protocol):
     async def wait(self, transaction: bytes, timeout_s: float, certified: bool) -> Committed: ...
 
 
-class OperationSubmitter(Protocol):
-    """Submits operations for an institution, through `Submitter` or a session with a remote node."""
-
-    async def submit(self, operation: Operation) -> str:
-        """Submit one operation and wait for its commit. Return "ok" or the error code."""
-        ...
-
-
 class Submitter:
     """Signs operations with `wallet` and submits them to this node's mempool."""
 

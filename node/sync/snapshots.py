@@ -12,26 +12,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Final
 
 import structlog
 
-from consilium.appkit import plugins
-from consilium.config.layout import wallet_path
-from consilium.config.loader import Config
+from consilium.contracts.registry import Registry, Rulebook
 from consilium.ledger.errors import InvariantBroken, Refused
 from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import Genesis, genesis_block
 from consilium.ledger.state import MemoryState
 from consilium.node.consensus.executor import Commit, Executor
 from consilium.node.peers.port import Peers
-from consilium.node.stores.disk import (
-    LITTLE_HEIGHTS,
-    complete_staging,
-    drop_staging,
-    is_staging,
-    open_staging,
-)
 from consilium.node.sync import snapshot_server
 from consilium.node.sync.read_throttle import ReadThrottle
 from consilium.node.sync.requests import SHAPES, Requests
@@ -40,6 +32,7 @@ from consilium.node.sync.state_sync import StateSync
 from consilium.node.sync.synchroniser import Synchroniser
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import in_thread
+from consilium.storage.kv import KeyValue
 from consilium.storage.staging import Staging
 
 KINDS: Final = (*snapshot_server.KINDS, *SHAPES)
@@ -57,13 +50,45 @@ NEW_S: Final = 60.0
 _log = structlog.get_logger("consilium.snapshots")
 
 
+@dataclass(frozen=True, slots=True)
+class SnapshotSettings:
+    """When a node takes snapshots, and when it may sync from one."""
+
+    interval_ms: int
+    may_fetch: bool
+    """Whether the node may decide to fetch a snapshot. The operator can always request one."""
+    gap_blocks: int
+    """A new node fetches a snapshot if it is more than this many blocks behind."""
+    new_below_height: int
+    """A node counts as new if its chain is shorter than this."""
+    needs_history: bool
+    """Whether the node needs old events, and so prefers blocks however far behind it is."""
+    trusted_header: bytes | None
+
+
+@dataclass(frozen=True, slots=True)
+class StagingFolder:
+    """The operations on the folder that receives a snapshot."""
+
+    exists: Callable[[], bool]
+    open: Callable[[], KeyValue]
+    complete: Callable[[], None]
+    drop: Callable[[], None]
+
+
 class Snapshots:
-    """Coordinates serving and fetching snapshots."""
+    """Coordinates serving and fetching snapshots.
+
+    `genesis_contracts` execute the genesis, and `rules` holds every installed version.
+    """
 
     def __init__(
         self,
         *,
-        config: Config,
+        settings: SnapshotSettings,
+        folder: StagingFolder,
+        rules: Rulebook,
+        genesis_contracts: Registry,
         genesis: Genesis,
         executor: Executor,
         synchroniser: Synchroniser,
@@ -71,26 +96,24 @@ class Snapshots:
         broken: Callable[[InvariantBroken], None],
         read_throttle: ReadThrottle | None = None,
     ) -> None:
-        self._config = config
+        self._settings = settings
+        self._folder = folder
+        self._rules = rules
+        self._genesis_contracts = genesis_contracts
         self._genesis = genesis
         self._executor = executor
         self._synchroniser = synchroniser
         self._peers = peers
         self._requests = Requests(peers.send)
-        self._server = SnapshotServer(
-            executor.store, peers.send, config.storage.snapshot_every_s * 1_000, broken, read_throttle
-        )
+        self._server = SnapshotServer(executor.store, peers.send, settings.interval_ms, broken, read_throttle)
         self._fetching: StateSync | None = None
         self._missing = ""
         """The unsupported contracts that made the last snapshot unusable."""
         self._chosen = False
         self._head_start = False
-        # An institution lists its patients' records and consents from events, which a snapshot does not contain.
-        needs_history = wallet_path(config).exists()
+        is_new = executor.store.tip.height < settings.new_below_height and not executor.store.base
         self._new_until_s = (
-            asyncio.get_running_loop().time() + NEW_S
-            if executor.store.tip.height < LITTLE_HEIGHTS and not executor.store.base and not needs_history
-            else 0.0
+            asyncio.get_running_loop().time() + NEW_S if is_new and not settings.needs_history else 0.0
         )
 
     def committed(self, commit: Commit) -> None:
@@ -120,7 +143,7 @@ class Snapshots:
 
     async def run(self) -> None:
         """Run until a snapshot has been fetched and the node must restart on it."""
-        requested = is_staging(self._config)
+        requested = self._folder.exists()
         if requested:
             self._give_head_start()
         while True:
@@ -129,7 +152,7 @@ class Snapshots:
                     break
             try:
                 if await self._fetch(requested):
-                    await in_thread(complete_staging, self._config)
+                    await in_thread(self._folder.complete)
                     return
             except Refused as refusal:
                 if refusal.code != "rules.missing":
@@ -138,7 +161,7 @@ class Snapshots:
                 continue
             # Blocks turned out to be available, or no peer serves the offered snapshot.
             requested = False
-            await in_thread(drop_staging, self._config)
+            await in_thread(self._folder.drop)
 
     async def _wait_for_rules(self, refusal: Refused) -> None:
         """Resume block sync and keep the fetched data, then wait before retrying."""
@@ -154,10 +177,9 @@ class Snapshots:
             return self._fetching is not None and self._fetching.hopeless
 
         _log.info("state_sync.started", height=self._executor.store.tip.height, requested=requested)
-        store = await in_thread(open_staging, self._config)
+        store = await in_thread(self._folder.open)
         try:
-            outcome = await in_thread(execute_genesis, self._genesis, MemoryState(), plugins.registry())
-            trusted = self._config.sync.trusted_header
+            outcome = await in_thread(execute_genesis, self._genesis, MemoryState(), self._genesis_contracts)
             self._fetching = StateSync(
                 genesis=self._genesis,
                 staging=await in_thread(Staging, store, genesis_block(self._genesis), outcome),
@@ -167,8 +189,8 @@ class Snapshots:
                 needed=lambda: (requested and not hopeless()) or self._needed(),
                 chosen=self._choose,
                 lost=self._lose,
-                trusted=bytes.fromhex(trusted) if trusted else None,
-                rules=plugins.rulebook(),
+                trusted=self._settings.trusted_header,
+                rules=self._rules,
             )
             return await self._fetching.run()
         finally:
@@ -203,9 +225,9 @@ class Snapshots:
         self._synchroniser.pause(self._chosen or self._head_start)
 
     def _needed(self) -> bool:
-        section, synchroniser = self._config.sync, self._synchroniser
-        if section.mode == "blocks":
+        settings, synchroniser = self._settings, self._synchroniser
+        if not settings.may_fetch:
             return False
         gap = synchroniser.best_known - self._executor.store.tip.height
         new = asyncio.get_running_loop().time() < self._new_until_s
-        return synchroniser.starved or (new and gap > section.snapshot_gap)
+        return synchroniser.starved or (new and gap > settings.gap_blocks)

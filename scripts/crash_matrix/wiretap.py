@@ -22,7 +22,8 @@ from consilium.consensus.messages import (
     prepared_at,
 )
 from consilium.ledger.crypto import SigningKey
-from consilium.node.peers.messages import LIMITS, Kind
+from consilium.node.app.dispatch import LIMITS
+from consilium.node.peers.messages import Kind
 from consilium.p2p.mesh import Address, Mesh, MeshPolicy
 
 HEIGHTS_KEPT: Final = 5_000

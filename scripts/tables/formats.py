@@ -33,9 +33,12 @@ from consilium.ledger import (
     transaction,
     trie_proof,
 )
+from consilium.node.custody import peer_messages as custody_messages
 from consilium.node.custody.emergency import summary_log
 from consilium.node.membership.genesis import ceremony
 from consilium.node.peers import messages as peer_messages, snapshot_messages
+from consilium.node.services.private_data import peer_messages as private_data_messages
+from consilium.node.services.proxy import peer_messages as proxy_messages
 from consilium.node.stores import backup_format, promises
 from consilium.storage import height
 
@@ -68,11 +71,11 @@ KINDS: Final[Mapping[str, type[msgspec.Struct]]] = {
     "blocks from a node": peer_messages.Blocks,
     "word of a validator that starts": restart.Status,
     "newest block of a validator": freshness.Newest,
-    "request for a piece of an envelope": peer_messages.EnvelopeRequest,
-    "piece of an envelope": peer_messages.EnvelopePiece,
-    "letter on its way": peer_messages.LetterAsk,
-    "answer to a letter": peer_messages.LetterAnswer,
-    "call to an institution": peer_messages.CallAsk,
+    "request for a piece of an envelope": custody_messages.EnvelopeRequest,
+    "piece of an envelope": custody_messages.EnvelopePiece,
+    "letter on its way": private_data_messages.LetterAsk,
+    "answer to a letter": private_data_messages.LetterAnswer,
+    "call to an institution": proxy_messages.CallAsk,
     "request for batches": peer_messages.BatchRequest,
     "proof of state": trie_proof.TrieProof,
     "proof of a place": merkle.InclusionProof,

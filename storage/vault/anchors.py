@@ -43,6 +43,11 @@ class AnchorIndex:
         place = upto.height.to_bytes(8, "big") + upto.index.to_bytes(4, "big")
         self._store.write([*writes, (schema.ANCHORS_SEEN, place)], sync=sync)
 
+    def rewind(self, position: Place) -> None:
+        """Durably move the cursor back to `position`, unless it has not passed it."""
+        if self.followed() > position:
+            self.follow([], position, sync=True)
+
     def follow_state(self, anchored: Sequence[AnchoredInState]) -> None:
         """Index records from the state of a base snapshot, whose events are not available."""
         writes: list[Write] = []

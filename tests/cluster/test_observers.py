@@ -12,7 +12,8 @@ from consilium.client.wallet import Wallet
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.receipt import verify_receipt
-from consilium.node.peers.messages import LIMITS, BlocksRequest, Kind
+from consilium.node.app.dispatch import LIMITS
+from consilium.node.peers.messages import BlocksRequest, Kind
 from consilium.node.peers.snapshot_messages import LeavesRequest, PartRequest, RunRequest, SnapshotRequest
 from consilium.p2p.mesh import Address, Lane, Mesh, MeshPolicy
 from consilium.runtime.files import load_node_key

@@ -24,9 +24,9 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
 from consilium.node.custody.emergency.summaries import SummaryService
-from consilium.node.services.submitter import Submitter
 from consilium.storage.height import Tip
 
 LOOK_S: Final = 2.0
@@ -53,7 +53,7 @@ class Oversight:
         validators: Callable[[], ValidatorSet],
         reaches_quorum: Callable[[], bool],
         desk: SummaryService | None,
-        submitter: Submitter | None,
+        submitter: InstitutionSubmitter | None,
         counted: Callable[[Alarms], None],
         look_s: float = LOOK_S,
     ) -> None:
@@ -146,7 +146,7 @@ class Oversight:
             is_damaged=self._desk is not None and bool(self._desk.log.damage),
         )
 
-    async def _report_openings(self, submitter: Submitter) -> None:
+    async def _report_openings(self, submitter: InstitutionSubmitter) -> None:
         """Report logged offline accesses in order, once the chain has a newer block."""
         desk = self._required()
         tip = self._tip()
@@ -175,7 +175,7 @@ class Oversight:
                 self._seen_height = None  # Retry at the next check.
                 return
 
-    async def _tell_overdue(self, submitter: Submitter, alarms: Alarms) -> None:
+    async def _tell_overdue(self, submitter: InstitutionSubmitter, alarms: Alarms) -> None:
         """Report at most one overdue review per check, so that other nodes take their turns."""
         for owed in alarms.institutions:
             if owed.institution == submitter.institution:

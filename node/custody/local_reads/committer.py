@@ -22,9 +22,9 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
 from consilium.ledger.merkle import merkle_root
 from consilium.ledger.state import StateReader
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
-from consilium.node.services.submitter import OperationSubmitter
 
 LOOK_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000

@@ -21,6 +21,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger.crypto import Digest, verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.execution import OK
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.custodian import Ledger
 from consilium.node.custody.resharing import deals
 from consilium.node.custody.resharing.messages import (
@@ -33,7 +34,6 @@ from consilium.node.custody.resharing.messages import (
     StageRequest,
     Step,
 )
-from consilium.node.services.submitter import OperationSubmitter
 
 SHARINGS_BYTES_MAX: Final = 13_000
 """The part of an operation's body that is left for the new sharings, beside 16 custodians and their confirmations."""

@@ -8,8 +8,9 @@ from typing import Final
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.custody.peer_messages import REPAIR_BYTES_MAX, REPAIR_FORMAT, RepairAsk
 from consilium.node.custody.resharing.messages import Carried, Reply, Request
-from consilium.node.peers.messages import REPAIR_BYTES_MAX, Kind, RepairAnswer, RepairAsk
+from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
 
@@ -34,7 +35,7 @@ class PeerExchange:
         self._validators = validators
         self._answer = answer
         self.requests = PeerRequests(
-            RepairAsk, RepairAnswer, peers, self._serve, at_once=REQUESTS_MAX, of_peer=REQUESTS_PER_PEER_MAX
+            REPAIR_FORMAT, peers, self._serve, at_once=REQUESTS_MAX, of_peer=REQUESTS_PER_PEER_MAX
         )
 
     def reachable(self) -> frozenset[bytes]:

@@ -20,6 +20,7 @@ from consilium.contracts.registry import operation
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import ValidatorSet
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.custodian import ShareCache
 from consilium.node.custody.ledger_reader import LedgerReader
 from consilium.node.custody.resharing.backlog import Backlog, Task
@@ -41,7 +42,6 @@ from consilium.node.custody.resharing.messages import (
 from consilium.node.custody.resharing.report import RepairReport, report
 from consilium.node.custody.resharing.survey import DELIVERY_S, Survey
 from consilium.node.peers.port import Peers
-from consilium.node.services.submitter import OperationSubmitter
 from consilium.runtime.clock import monotonic_s
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore

@@ -18,10 +18,10 @@ from consilium.client.rpc.values import Hex32, decode_json, encode_json
 from consilium.config.loader import Config, Peer, read_peers
 from consilium.config.sections import PEERS_MAX
 from consilium.ledger.errors import Refused
+from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.membership.genesis.ceremony import add_peers
 from consilium.node.membership.invitations.invitee_store import Arrival, Ending, InvitationStore, Visitor
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
-from consilium.node.services.submitter import OperationSubmitter
 from consilium.p2p.invitees import VISITORS_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
 

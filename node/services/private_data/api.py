@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from consilium.node.peers.messages import LetterRequest
+from consilium.node.services.private_data.peer_messages import LetterRequest
 
 
 class FetchResult(NamedTuple):

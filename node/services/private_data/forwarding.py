@@ -13,10 +13,15 @@ from typing import Final
 
 from consilium.client.custody.quorum_request import ConcurrentRequests
 from consilium.ledger.errors import Refused
-from consilium.node.peers.messages import Kind, LetterAnswer, LetterAsk, LetterRequest
+from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
 from consilium.node.services.private_data.api import FetchResult, PrivateDataApi
+from consilium.node.services.private_data.peer_messages import (
+    LETTER_FORMAT,
+    LetterAsk,
+    LetterRequest,
+)
 
 KINDS: Final = (Kind.LETTER_ASK, Kind.LETTER_ANSWER)
 PASSES_ON: Final = "letters"
@@ -55,7 +60,7 @@ class PrivateDataForwarder:
         self._about = about
         self._validators = validators
         self._questions = PeerRequests(
-            LetterAsk, LetterAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
+            LETTER_FORMAT, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
         )
 
     async def leave(self, request: LetterRequest, letter: bytes) -> None:

@@ -38,8 +38,8 @@ from consilium.ledger.block import Header
 from consilium.ledger.crypto import verify
 from consilium.ledger.errors import Refused
 from consilium.ledger.state import StateReader
-from consilium.node.peers.messages import LetterRequest
 from consilium.node.services.private_data.api import FetchResult
+from consilium.node.services.private_data.peer_messages import LetterRequest
 from consilium.runtime.batch_executor import BatchExecutor, each
 from consilium.runtime.clock import NodeClock
 from consilium.runtime.threads import VAULT

@@ -17,9 +17,10 @@ from typing import Final
 
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator
-from consilium.node.peers.messages import CallAnswer, CallAsk, Kind
+from consilium.node.peers.messages import Kind
 from consilium.node.peers.port import Peers
 from consilium.node.peers.requests import UNSENT, PeerRequests
+from consilium.node.services.proxy.peer_messages import CALL_FORMAT, CallAsk
 
 KINDS: Final = (Kind.CALL_ASK, Kind.CALL_ANSWER)
 PASSES_ON: Final = "calls"
@@ -64,7 +65,7 @@ class InstitutionCalls:
         self._about = about
         self._validators = validators
         self._questions = PeerRequests(
-            CallAsk, CallAnswer, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
+            CALL_FORMAT, peers, self._said, at_once=ANSWERED_AT_ONCE, of_peer=ASKED_AT_ONCE
         )
         self._waiting: Counter[bytes] = Counter()
 

@@ -30,8 +30,9 @@ from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.custody import envelope_transfer, replication
 from consilium.node.custody.eraser import Eraser
+from consilium.node.custody.peer_messages import LIMITS, EnvelopePiece, EnvelopeRequest
 from consilium.node.custody.replication import Replicator
-from consilium.node.peers.messages import LIMITS, EnvelopePiece, EnvelopeRequest, Kind
+from consilium.node.peers.messages import Kind
 from consilium.storage import schema
 from consilium.storage.chain import Place
 from consilium.storage.kv import MemoryKV

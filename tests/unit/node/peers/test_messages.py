@@ -29,23 +29,17 @@ from consilium.ledger.block import (
 from consilium.ledger.errors import Refused
 from consilium.ledger.snapshot import BranchPart, RowsPart, StateRow
 from consilium.ledger.validators import VALIDATORS_MAX
+from consilium.node.app.dispatch import LIMITS
+from consilium.node.custody.peer_messages import EnvelopePiece, EnvelopeRequest, HoldingsAsk, RepairAsk
 from consilium.node.peers import messages
 from consilium.node.peers.messages import (
     BLOCKS_BYTES_MAX,
     BLOCKS_PER_RESPONSE_MAX,
-    LIMITS,
     BatchRequest,
     Blocks,
     BlocksRequest,
-    CallAnswer,
-    CallAsk,
     DecidedBlock,
-    EnvelopePiece,
-    EnvelopeRequest,
     Kind,
-    LetterAnswer,
-    LetterAsk,
-    LetterRequest,
     Tip,
     decided_bytes,
 )
@@ -59,6 +53,8 @@ from consilium.node.peers.snapshot_messages import (
     SnapshotOffer,
     SnapshotRequest,
 )
+from consilium.node.services.private_data.peer_messages import LetterAnswer, LetterAsk, LetterRequest
+from consilium.node.services.proxy.peer_messages import CallAnswer, CallAsk
 from consilium.storage.vault.port import PIECE_BYTES
 from consilium.testkit.memory.chain import some
 
@@ -204,3 +200,10 @@ def test_a_limit_is_checked_before_anything_is_decoded() -> None:
     with pytest.raises(Refused) as refused:
         codec.decode(bytes(LIMITS[Kind.TIP] + 1), messages.Tip, LIMITS[Kind.TIP])
     assert refused.value.code == "codec.oversized"
+
+
+def test_custody_requests_begin_with_their_nonce() -> None:
+    nonce, record, digest = some("nonce", 16), some("record", 16), some("digest", 32)
+    holdings = HoldingsAsk(nonce, [(record, digest)], with_envelopes=True)
+    assert msgspec.msgpack.decode(codec.encode(holdings)) == [nonce, [[record, digest]], True]
+    assert msgspec.msgpack.decode(codec.encode(RepairAsk(nonce, b"body"))) == [nonce, b"body"]

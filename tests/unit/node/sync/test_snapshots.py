@@ -15,6 +15,7 @@ from consilium.appkit import plugins
 from consilium.config.layout import wallet_path
 from consilium.config.loader import Config
 from consilium.contracts.registry import Rulebook
+from consilium.node.app.startup import snapshot_settings, staging_folder
 from consilium.node.consensus.executor import Executor
 from consilium.node.peers.messages import Kind
 from consilium.node.stores.disk import CHAIN_FOLDER, SYNCED_FOLDER, SYNCING_FOLDER, request_staging
@@ -52,7 +53,10 @@ async def running(
 ) -> AsyncIterator[tuple[Snapshots, asyncio.Task[None]]]:
     """A newcomer among the world's peers."""
     snapshots = Snapshots(
-        config=config,
+        settings=snapshot_settings(config),
+        folder=staging_folder(config),
+        rules=plugins.rulebook(),
+        genesis_contracts=plugins.registry(),
         genesis=world.harness.genesis,
         executor=executor,
         synchroniser=blocks,  # type: ignore[arg-type]

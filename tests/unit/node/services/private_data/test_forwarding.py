@@ -15,9 +15,10 @@ from consilium.client.rpc.private_data_calls import LETTER_BYTES_MAX, TRIES_MAX,
 from consilium.contracts.people import guests
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
-from consilium.node.peers.messages import LIMITS, Kind, LetterAnswer, LetterAsk, LetterRequest
+from consilium.node.peers.messages import Kind
 from consilium.node.services.private_data import forwarding
 from consilium.node.services.private_data.forwarding import PASSES_ON, PrivateDataForwarder
+from consilium.node.services.private_data.peer_messages import LIMITS, LetterAnswer, LetterAsk, LetterRequest
 from consilium.storage.schema import ENVELOPE
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
 from tests.unit.contracts import care

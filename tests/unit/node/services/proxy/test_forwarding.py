@@ -13,9 +13,10 @@ from consilium.client.rpc.encrypted_calls import ANSWER_BYTES_MAX, CALL_BYTES_MA
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator
-from consilium.node.peers.messages import LIMITS, CallAnswer, CallAsk, Kind
+from consilium.node.peers.messages import Kind
 from consilium.node.services.proxy import forwarding
 from consilium.node.services.proxy.forwarding import PASSES_ON, InstitutionCalls
+from consilium.node.services.proxy.peer_messages import LIMITS, CallAnswer, CallAsk
 
 
 def key(number: int) -> bytes:

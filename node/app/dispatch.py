@@ -1,0 +1,99 @@
+"""Build the mesh, and hand each of its messages to the part of the node that owns the message's kind."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from consilium.appkit import contract_digests
+from consilium.config.loader import Config
+from consilium.ledger import codec
+from consilium.ledger.errors import InvariantBroken, PeerFault, Refused
+from consilium.node.app.kernel import Kernel
+from consilium.node.app.members import MEMBERS_MAX, Members
+from consilium.node.app.services import Services
+from consilium.node.app.startup import (
+    NodeResources,
+)
+from consilium.node.app.supervision import Supervisor
+from consilium.node.consensus.freshness import ASKABLE, KINDS as FRESHNESS_KINDS
+from consilium.node.consensus.restart import KINDS as RESTART_KINDS
+from consilium.node.custody.custody import KINDS as ENVELOPE_KINDS
+from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
+from consilium.node.custody.peer_messages import LIMITS as CUSTODY_LIMITS
+from consilium.node.peers.messages import LIMITS as KERNEL_LIMITS, Kind, Tip
+from consilium.node.recovery.coordinator import (
+    CAPABILITY as RECOVERS,
+    KINDS as RECOVERY_KINDS,
+)
+from consilium.node.services.private_data.forwarding import KINDS as LETTER_KINDS, PASSES_ON as LETTERS
+from consilium.node.services.private_data.peer_messages import LIMITS as LETTER_LIMITS
+from consilium.node.services.proxy.forwarding import KINDS as CALL_KINDS, PASSES_ON as CALLS
+from consilium.node.services.proxy.peer_messages import LIMITS as CALL_LIMITS
+from consilium.node.sync.snapshots import KINDS as SNAPSHOT_KINDS
+from consilium.p2p.mesh import Address, Mesh, MeshPolicy
+from consilium.runtime.threads import AGREEMENT, own_threads
+
+LIMITS: Final[dict[int, int]] = KERNEL_LIMITS | CUSTODY_LIMITS | LETTER_LIMITS | CALL_LIMITS
+"""The size limit in bytes of every message kind. The mesh rejects unlisted kinds."""
+RECONNECT_MAX_S: Final = 1.0
+"""The maximum reconnect backoff, kept short so that commits resume as soon as a quorum is back.
+
+An unanswered dial sends its last packet after 3 s (RFC 6298) and times out after 5 s, so the next attempt follows
+within 3 s.
+"""
+MEANT_FOR_PEERS: Final = (PeerFault, Refused, InvariantBroken)
+"""The exceptions that a message handler passes on to the mesh or the node."""
+
+
+def build_mesh(
+    mesh_type: type[Mesh],
+    config: Config,
+    resources: NodeResources,
+    members: Members,
+    handler: Callable[[bytes, int, bytes], Awaitable[None]],
+) -> Mesh:
+    """Build the mesh without starting it. It announces the optional messages that this program understands."""
+    return mesh_type(
+        key=resources.key,
+        chain_id=resources.genesis.chain_id,
+        members=members.initial,
+        listen=Address(config.p2p.host, config.p2p.port),
+        limits=LIMITS,
+        handler=handler,
+        policy=MeshPolicy(backoff_max_s=RECONNECT_MAX_S, peers_max=MEMBERS_MAX),
+        about=f"{contract_digests.about()} {ASKABLE} {RECOVERS} {ANSWERS_HOLDINGS} {LETTERS} {CALLS}",
+    )
+
+
+async def dispatch(
+    kernel: Kernel, services: Services, supervisor: Supervisor, peer: bytes, kind: int, body: bytes
+) -> None:
+    """Dispatch a message from the mesh. Raises PeerFault or Refused if the peer is at fault."""
+    if kind in FRESHNESS_KINDS:
+        await kernel.freshness.handle(peer, kind, body)
+    elif kind in RESTART_KINDS:
+        if kind == Kind.STATUS and kernel.freshness.take_status(peer, body):
+            return
+        with own_threads(AGREEMENT):
+            await kernel.restart.handle(peer, kind, body)
+    elif kind in RECOVERY_KINDS:
+        with own_threads(AGREEMENT):
+            await kernel.coordinator.handle(peer, kind, body)
+    elif kind in ENVELOPE_KINDS:
+        with supervisor.apart("envelope serving", MEANT_FOR_PEERS):
+            await services.custody.handle(peer, kind, body)
+    elif kind in LETTER_KINDS:
+        with supervisor.apart("private data requests from peers", MEANT_FOR_PEERS):
+            services.institution.letters.handle(peer, kind, body)
+    elif kind in CALL_KINDS:
+        with supervisor.apart("calls from peers", MEANT_FOR_PEERS):
+            services.calls.handle(peer, kind, body)
+    elif kind in SNAPSHOT_KINDS:
+        with supervisor.apart("snapshot serving", MEANT_FOR_PEERS), own_threads("snapshots"):
+            await kernel.snapshots.handle(peer, kind, body)
+    else:
+        if kind == Kind.TIP:
+            services.custody.tip_claimed(peer, codec.decode(body, Tip, LIMITS[Kind.TIP]).height)
+        with own_threads(AGREEMENT):
+            await kernel.router.handle(peer, kind, body)

@@ -1,0 +1,145 @@
+"""Build the listeners that serve clients: the RPC server and the portal."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from consilium.appkit import plugins
+from consilium.config import gateway_address
+from consilium.config.loader import Config
+from consilium.contracts.registry import Registry
+from consilium.ledger.errors import InvariantBroken
+from consilium.node.app.kernel import Kernel
+from consilium.node.app.services import Services
+from consilium.node.app.startup import (
+    NodeResources,
+)
+from consilium.node.metrics.registry import Metrics
+from consilium.node.portal.listener import portal_listener, portal_methods
+from consilium.node.portal.pages import Pages
+from consilium.node.rpc.accountant import Accountant
+from consilium.node.rpc.documents import DocumentRoutes
+from consilium.node.rpc.institutions import EncryptedCallHandler
+from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.released_files import ReleasedFiles
+from consilium.node.rpc.server import RpcServer
+from consilium.node.rpc.service import Service
+from consilium.node.rpc.status import NodeStatus
+from consilium.node.rpc.streams import BackupStream, VaultStreams
+from consilium.node.services.relay.service import RelayService
+from consilium.node.services.signaling.relays import RelayServers
+from consilium.node.services.signaling.service import SignalingService
+from consilium.node.stores.backup import backup
+from consilium.node.witnessing.routes import CheckpointRoutes
+
+
+@dataclass(frozen=True, slots=True)
+class Listeners:
+    """The three ways in which a client's call reaches the RPC methods."""
+
+    rpc: RpcServer
+    portal: RpcServer | None
+    encrypted_calls: EncryptedCallHandler | None
+    """Answers the calls that other nodes forward. It is None without the institution's wallet."""
+
+
+def build_listeners(
+    config: Config,
+    resources: NodeResources,
+    kernel: Kernel,
+    services: Services,
+    status: NodeStatus,
+    metrics: Metrics,
+    on_broken: Callable[[InvariantBroken], None],
+) -> Listeners:
+    """Build the listeners without starting them. They call `on_broken` if a request meets a damaged store."""
+    store, wallet, vault = resources.executor.store, resources.wallet, services.custody.vault
+    service = _build_service(config, resources, kernel, services, status)
+    at_portal = portal_methods(resources.clock)
+    encrypted_calls = None
+    if wallet is not None:
+        encrypted_calls = EncryptedCallHandler(
+            lambda: wallet.encryption,
+            service,
+            METHODS,
+            metrics=metrics,
+            on_broken=on_broken,
+            portal_methods=at_portal,
+        )
+
+    def vault_free_bytes() -> int:
+        """Return the vault's free space. An object store counts as unlimited, because it enforces its own limits."""
+        free_bytes = shutil.disk_usage(config.data_dir).free
+        return sys.maxsize if vault.remote else free_bytes
+
+    backups = BackupStream(
+        lambda: backup(resources.stores, resources.genesis, resources.key, resources.clock()), on_broken
+    )
+    routes = (
+        *backups.routes,
+        *services.backups.routes,
+        *VaultStreams(vault, on_broken, vault_free_bytes).routes,
+        *ReleasedFiles(service.release_file, vault, on_broken).routes,
+        *DocumentRoutes(store, on_broken).routes,
+        *CheckpointRoutes(services.checkpoints.archive, store).routes,
+        *Pages(
+            resources.genesis, endpoint=partial(gateway_address.read, config.data_dir, config.gateway.url)
+        ).routes,
+    )
+    return Listeners(
+        RpcServer(service, config.rpc, resources.token, metrics=metrics, on_broken=on_broken, streams=routes),
+        portal_listener(service, config.rpc, at_portal, routes, metrics, on_broken),
+        encrypted_calls,
+    )
+
+
+def _build_service(
+    config: Config, resources: NodeResources, kernel: Kernel, services: Services, status: NodeStatus
+) -> Service:
+    """Build the object that implements the RPC methods."""
+    store, wallet, institution = resources.executor.store, resources.wallet, services.institution
+
+    def active_contracts() -> Registry:
+        return plugins.rulebook().at(store.state, store.tip.time_ms)
+
+    relay = RelayService(
+        config.carrying,
+        wallet=wallet,
+        executor=resources.executor,
+        rules=active_contracts,
+        ledger=kernel.submissions,
+        clock_ms=resources.clock,
+    )
+    signaling = SignalingService(
+        own=None if wallet is None else wallet.identity,
+        is_first=lambda: services.calls.is_first,
+        chain_id=store.chain_id,
+        state=lambda: store.state,
+        kinds=lambda: [kind for contract in active_contracts().contracts for kind in contract.rooms],
+        clock=resources.clock,
+        relays=RelayServers(config.rooms, config.folder),
+        rooms_max=config.rooms.rooms_max,
+    )
+    return Service(
+        genesis=resources.genesis,
+        store=store,
+        submissions=kernel.submissions,
+        waiters=kernel.waiters,
+        custody=services.custody,
+        accountant=Accountant(store.chain_id, store, resources.clock),
+        desk=institution.oversight,
+        patients=institution.patients,
+        letters=institution.letters,
+        calls=services.calls,
+        carrying=relay,
+        rooms=signaling,
+        status=status,
+        own_records=institution.own_records,
+        patient_data=institution.patient_data,
+        patient_requests=institution.patient_requests,
+        staff=institution.staff,
+    )

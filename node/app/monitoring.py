@@ -1,0 +1,133 @@
+"""Connect the node's parts to its status report and its metrics."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from consilium.config.loader import Config
+from consilium.consensus.generations import attempt
+from consilium.node.app.kernel import Kernel
+from consilium.node.app.members import Members
+from consilium.node.app.services import Services
+from consilium.node.app.startup import (
+    NodeResources,
+)
+from consilium.node.app.supervision import Supervisor
+from consilium.node.consensus.block_time import block_time_status
+from consilium.node.consensus.executor import Commit
+from consilium.node.metrics.registry import Metrics
+from consilium.node.portal.pages import shown_at
+from consilium.node.rpc.status import NodeIdentity, NodeStatus
+from consilium.runtime.logging.setup import log_state
+
+LAG_SAMPLE_S: Final = 0.25
+
+
+def build_status(
+    config: Config,
+    resources: NodeResources,
+    kernel: Kernel,
+    services: Services,
+    members: Members,
+    supervisor: Supervisor,
+    rpc_status: Callable[[], Any],
+) -> NodeStatus:
+    """Build the status report. Each section is read when a client asks for it."""
+    store, wallet, institution = resources.executor.store, resources.wallet, services.institution
+    return NodeStatus(
+        node=NodeIdentity(config.node.name, config.node.role, resources.key.public, resources.genesis),
+        executor=resources.executor,
+        replica=kernel.replica,
+        mempool=kernel.mempool,
+        mesh=kernel.mesh,
+        synchroniser=kernel.synchroniser,
+        custody=services.custody,
+        sections={
+            "storage": lambda: services.housekeeper.usage,
+            "sync": kernel.snapshots.status,
+            "emergencies": institution.oversight.status,
+            "own_readings": institution.own_readings,
+            "key": services.key_watch.status,
+            "ending": services.expiry.status,
+            "wallet": lambda: {} if wallet is None else wallet.status(),
+            "replication": services.custody.durability.status,
+            "repair": services.custody.repair_status,
+            "letters": institution.letters_kept,
+            "evidence": lambda: kernel.evidence.seen,
+            "voting": kernel.restart.status,
+            "recovery": kernel.recovery.status,
+            "backup": services.backups.status,
+            "licences": services.licences.status,
+            "witnesses": services.checkpoints.status,
+            "applications": institution.jobs.status,
+            "block_time": lambda: block_time_status(store.tip.time_ms, resources.clock()),
+            "rules": kernel.rule_watch.status,
+            "rpc": rpc_status,
+            "log": lambda: {"dropped": log_state().dropped, "problem": log_state().problem},
+            "failing": supervisor.status,
+            "clock": kernel.freshness.status,
+            "invitations": services.invitations.status,
+            "joining": services.admission.status,
+            "standing": partial(_standing, services),
+            "portal": shown_at(config),
+        },
+        clock_ms=resources.clock,
+        names=members.names,
+        clock_ahead_ms=resources.test_ahead_ms,
+    )
+
+
+def _standing(services: Services) -> dict[str, Any]:
+    """Return why this node does not vote, if it does not. A joining node prefers the status from its inviter."""
+    standing, admission = services.validator_status, services.admission
+    if services.duplicate_key_watch.told:
+        return {"removed": False, "doubled": True, "reason": services.duplicate_key_watch.told}
+    progress = admission.status() or standing.told if standing.told else admission.open()
+    reason = standing.told if standing.is_removed else progress
+    return {"removed": standing.is_removed, "doubled": False, "reason": reason}
+
+
+def register_metrics(metrics: Metrics, kernel: Kernel, services: Services, status: NodeStatus) -> None:
+    """Register the metrics that are read on each scrape."""
+    metrics.at(status.executor.store.tip.height)
+    metrics.watch(kernel.mesh.metrics, lambda: kernel.driver.view_changes)
+    metrics.syncing(kernel.snapshots.status)
+    metrics.disks(lambda: services.housekeeper.usage)
+    metrics.ending(lambda: services.expiry.soon, services.expiry.left_s)
+    metrics.checking(kernel.checker)
+    metrics.rules(kernel.rule_watch)
+    metrics.beside(lambda: len(status.failing()), lambda: log_state().dropped)
+    metrics.backups(services.backups.ages_s, services.backups.lacks_target)
+    metrics.sections(status.sections)
+    metrics.clock(kernel.freshness.status)
+
+
+def count_commit(metrics: Metrics, commit: Commit) -> None:
+    """Update the metrics for a committed block."""
+    executed = len(commit.outcome.transactions)
+    metrics.committed(commit.block.height, {"executed": executed, "skipped": len(commit.outcome.skipped)})
+    metrics.executed(commit.execute_s)
+    metrics.emergencies.committed(commit.outcome.events)
+    metrics.synced("chain", commit.store_s)
+    metrics.view(0)
+
+
+def sample_kernel(metrics: Metrics, kernel: Kernel, services: Services) -> None:
+    """Check the connections to the other validators, and update the gauges."""
+    services.quorum_watch.look()
+    services.duplicate_key_watch.look(kernel.mesh.displaced, len(kernel.mesh.peers()))
+    metrics.peers(len(kernel.mesh.connected()))
+    metrics.mempool(kernel.mempool.transaction_count, kernel.mempool.bytes_held)
+    metrics.view(attempt(kernel.replica.view))
+
+
+async def sample_loop_lag(metrics: Metrics) -> None:
+    """Measure how late the event loop wakes a sleeping task, until cancelled."""
+    loop = asyncio.get_running_loop()
+    while True:
+        start_s = loop.time()
+        await asyncio.sleep(LAG_SAMPLE_S)
+        metrics.loop_lag(max(0.0, loop.time() - start_s - LAG_SAMPLE_S))

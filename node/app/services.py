@@ -1,0 +1,149 @@
+"""Build the parts of a node that run beside the kernel, and list their background tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Protocol
+
+from consilium.config.loader import Config
+from consilium.ledger.validators import ValidatorSet
+from consilium.node.app.institution import Institution
+from consilium.node.app.kernel import Kernel
+from consilium.node.app.members import Members
+from consilium.node.app.startup import (
+    NodeResources,
+)
+from consilium.node.backup.service import BackupService
+from consilium.node.consensus.duplicate_key import DuplicateKeyWatch
+from consilium.node.consensus.membership import (
+    connected_validator_count,
+    describe_absent_validators,
+)
+from consilium.node.consensus.quorum_watch import QuorumWatch
+from consilium.node.consensus.validator_status import ValidatorStatusTracker
+from consilium.node.membership.invitations.admission_poller import AdmissionPoller
+from consilium.node.membership.invitations.handler import InvitationHandler
+from consilium.node.membership.invitations.progress import Ledger
+from consilium.node.membership.keys import node_key
+from consilium.node.membership.keys.expiry import ExpiryWatch
+from consilium.node.membership.licences import LicenceWatch
+from consilium.node.metrics.registry import Metrics
+from consilium.node.services.proxy.forwarding import InstitutionCalls
+from consilium.node.stores.housekeeping import Housekeeper
+from consilium.node.witnessing.publisher import Publisher
+
+
+class _BackgroundTask(Protocol):
+    """A task that runs for the node's lifetime."""
+
+    async def run(self) -> None: ...
+
+
+class Services:
+    """The institution's services, backups, invitations, storage maintenance and the operator's warnings.
+
+    `current_config` returns the configuration after any reloads, and `reload_peers` rereads its peers from the file.
+    `answer_call` answers an encrypted call to this node's institution.
+    """
+
+    def __init__(
+        self,
+        resources: NodeResources,
+        kernel: Kernel,
+        members: Members,
+        metrics: Metrics,
+        *,
+        current_config: Callable[[], Config],
+        reload_peers: Callable[[], Awaitable[Config]],
+        answer_call: Callable[[bytes], Awaitable[bytes | None]],
+    ) -> None:
+        config, executor, store = current_config(), resources.executor, resources.executor.store
+        key, mesh = resources.key.public, kernel.mesh
+        validates = config.node.role == "validator"
+        institution_id = None if resources.wallet is None else resources.wallet.identity
+
+        def validators() -> ValidatorSet:
+            return executor.context.validators
+
+        self._resources, self._kernel, self._members = resources, kernel, members
+        self.quorum_watch = QuorumWatch(
+            lambda: connected_validator_count(executor, key, mesh.connected()),
+            lambda: describe_absent_validators(executor, key, mesh.connected(), members.names),
+            validators,
+            validates=validates,
+        )
+        self.duplicate_key_watch = DuplicateKeyWatch()
+        self.key_watch = node_key.KeyWatch(config, key, executor)
+        self.invitations = InvitationHandler(
+            config=config,
+            chain_id=resources.genesis.chain_id,
+            ledger=lambda: Ledger(store.state, store.tip.time_ms, validators(), members.all_names()),
+            submitter=kernel.submitter,
+            expect=mesh.expect,
+            reload=reload_peers,
+        )
+        self.admission = AdmissionPoller(config, resources.wallet)
+        self.validator_status = ValidatorStatusTracker(key, executor, validates=validates)
+        self.validator_status.look()
+        self.institution = Institution(
+            config,
+            resources,
+            peers=kernel.peers,
+            submitter=kernel.submitter,
+            freshness=kernel.freshness,
+            metrics=metrics,
+            next_block=lambda: kernel.waiters.next_block,
+            about=mesh.about_peer,
+        )
+        self.custody = self.institution.custody
+        self.backups = BackupService(config, resources.stores, self.institution.database)
+        self.housekeeper = Housekeeper(
+            store,
+            resources.stores.chain,
+            config.data_dir,
+            config.storage.keep_blocks,
+            lambda: resources.vault_disk.failure or resources.shares_disk.failure,
+            config.storage.write_buffer_bytes,
+        )
+        self.expiry = ExpiryWatch(current_config, store, validators, institution_id)
+        self.licences = LicenceWatch(store, validators, members.all_names)
+        self.checkpoints = Publisher(config, store, resources.clock)
+        self.calls = InstitutionCalls(
+            key, institution_id, answer_call, kernel.peers, mesh.about_peer, lambda: validators().validators
+        )
+
+    def tasks(self) -> dict[str, Callable[[], Awaitable[None]]]:
+        """Return the tasks that the supervisor restarts after a failure, by the name that the status shows."""
+        kernel = self._kernel
+        optional: dict[str, _BackgroundTask | None] = {
+            "institution's wallet": self._resources.wallet,
+            "expiry watch": self.expiry,
+            "licence watch": self.licences,
+            "checker": kernel.checker,
+            "rule watch": kernel.rule_watch,
+            "evidence reporter": kernel.reporter,
+            "joining": kernel.joining,
+            "invitation handler": self.invitations,
+            "admission poller": self.admission,
+            "recovery requests": kernel.recovery,
+            "checkpoint publisher": self.checkpoints if self.checkpoints.is_enabled else None,
+        }
+        return {
+            **{name: task.run for name, task in optional.items() if task is not None},
+            **self.institution.parts(),
+            "backup journal": self.backups.ship_journal,
+            "erasures after a restore": partial(
+                self.backups.finish_restore, lambda: self.custody.current, self._reapply_erasures
+            ),
+            "backup status": self.backups.watch_status,
+            "member names": self._members.read_names,
+            "call forwarding": self.calls.run,
+        }
+
+    def _reapply_erasures(self) -> None:
+        from consilium.node.app.erasures import reapply_erasures  # It imports the database's libraries.
+
+        database, wallet = self.institution.database, self._resources.wallet
+        if database is not None and wallet is not None:
+            reapply_erasures(database(), self._resources.executor.store, wallet.identity)

@@ -1,0 +1,103 @@
+"""Run a node's tasks, and decide which failures halt it.
+
+If a consensus task fails, the node halts with the reason, because an inconsistent validator is worse than an absent
+one. The supervisor restarts all other tasks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+
+import structlog
+
+from consilium.config.loader import Config
+from consilium.ledger.errors import Contradicted, InvariantBroken, sole_error
+from consilium.node.app.kernel import Kernel
+from consilium.node.app.services import Services
+from consilium.node.app.startup import (
+    NodeResources,
+)
+from consilium.node.app.supervision import Supervisor, is_contradiction
+from consilium.node.stores.disk import note_contradiction
+from consilium.runtime.threads import AGREEMENT, own_threads
+
+_log = structlog.get_logger("consilium.node")
+
+
+class Tasks:
+    """Runs the tasks of one node."""
+
+    def __init__(self, config: Config, resources: NodeResources, supervisor: Supervisor) -> None:
+        self._config = config
+        self._resources = resources
+        self._supervisor = supervisor
+        self._broken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def on_broken(self, broken: InvariantBroken) -> None:
+        """Handle a fault raised while serving a request. Only an inconsistency halts the node."""
+        if not is_contradiction(broken):
+            self._supervisor.failed("chain reads", broken)
+        elif not self._broken.done():
+            self._broken.set_exception(broken)
+
+    async def run(
+        self,
+        kernel: Kernel,
+        services: Services,
+        tick: Callable[[], Awaitable[None]],
+        supervised: Mapping[str, Callable[[], Awaitable[None]]],
+        stop: asyncio.Event,
+    ) -> None:
+        """Run until `stop` is set or the node must restart. Raises the error of a task that halts the node."""
+        agreement: dict[str, Callable[[], Awaitable[None]]] = {
+            "driver": kernel.driver.run,
+            "synchroniser": kernel.synchroniser.run,
+            "mesh": kernel.mesh.run,
+            "restart": kernel.restart.run,
+            "freshness": kernel.freshness.run,
+            "tick": tick,
+            "broken": self._until_broken,
+        }
+        keep = self._supervisor.keep
+        restarts = [
+            asyncio.create_task(keep("snapshots", kernel.snapshots.run, halts=True, ends=True)),
+            asyncio.create_task(keep("node's key", services.key_watch.run, ends=True)),
+            asyncio.create_task(keep("recovery", kernel.coordinator.run, halts=True, ends=True)),
+        ]
+        tasks = [
+            *restarts,
+            *(asyncio.create_task(_for_agreement(run), name=name) for name, run in agreement.items()),
+            # It scans the chain store for corruption, which must halt consensus.
+            asyncio.create_task(keep("housekeeper", services.housekeeper.run, halts=True)),
+            *(asyncio.create_task(keep(name, run)) for name, run in supervised.items()),
+            asyncio.create_task(stop.wait(), name="stop"),
+        ]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self._resources.custody.vault.interrupt()
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        # Check in list order, because tasks that wait on the driver do not know why it ended.
+        for task in tasks:
+            if not task.cancelled() and (failure := task.exception()) is not None:
+                error = sole_error(failure)
+                if isinstance(error, Contradicted):
+                    note_contradiction(self._config, str(error))
+                _log.critical(
+                    "node.halted", reason=str(error), height=self._resources.executor.store.tip.height
+                )
+                raise error
+        if not stop.is_set() and all(task.cancelled() for task in restarts):
+            raise InvariantBroken("a task of the node stopped unexpectedly")
+
+    async def _until_broken(self) -> None:
+        await self._broken
+
+
+async def _for_agreement(run: Callable[[], Awaitable[None]]) -> None:
+    """Run a consensus task with its dedicated thread pool."""
+    with own_threads(AGREEMENT):
+        await run()

@@ -1,0 +1,61 @@
+"""The peer messages that forward a client's request for private data."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+import msgspec
+
+from consilium.client.crypto.boxes import BOX_OVERHEAD_BYTES
+from consilium.client.rpc.private_data_calls import LETTER_BYTES_MAX
+from consilium.ledger import codec
+from consilium.ledger.state import STATE_KEY_BYTES_MAX
+from consilium.node.peers.messages import Kind
+from consilium.node.peers.requests import PeerRequest, RequestFormat
+
+
+class LetterRequest(codec.Wire, frozen=True):
+    """A client's signed request for private data.
+
+    `thing` is the state key of the object that references the data, and `time_ms` is the client's time. `asker` is
+    None if the key acts on its own behalf. `answer` is the passcode proof, if one is required.
+    """
+
+    thing: Annotated[bytes, msgspec.Meta(max_length=STATE_KEY_BYTES_MAX)]
+    digest: codec.Bytes32
+    key: codec.Bytes32
+    time_ms: codec.Uint
+    signature: codec.Bytes64
+    asker: codec.Bytes16 | None
+    answer: codec.Bytes32 | None = None
+
+
+class LetterAsk(PeerRequest, frozen=True):
+    """A forwarded request to store `letter`, or to return private data encrypted for `reply_to`.
+
+    With `far`, the recipient also asks its own peers.
+    """
+
+    request: LetterRequest
+    letter: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX)] | None = None
+    reply_to: codec.Bytes32 | None = None
+    far: bool = False
+
+
+class LetterAnswer(codec.Wire, frozen=True):
+    """The response to a private data request.
+
+    `sealed` is the encrypted data, empty after a store, one byte with the remaining tries after a wrong passcode,
+    or None on failure.
+    """
+
+    nonce: codec.Bytes16
+    sealed: Annotated[bytes, msgspec.Meta(max_length=LETTER_BYTES_MAX + BOX_OVERHEAD_BYTES)] | None
+
+
+LIMITS: Final[dict[int, int]] = {
+    Kind.LETTER_ASK: LETTER_BYTES_MAX + 512,
+    Kind.LETTER_ANSWER: LETTER_BYTES_MAX + 128,
+}
+"""The size limit in bytes of each message kind."""
+LETTER_FORMAT: Final = RequestFormat(LetterAsk, Kind.LETTER_ASK, LetterAnswer, Kind.LETTER_ANSWER, LIMITS)
