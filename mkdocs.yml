@@ -60,6 +60,11 @@ nav:
   - Internals:
       - architecture.md
       - performance.md
+      - Source folders:
+          - consensus/README.md
+          - p2p/README.md
+          - storage/README.md
+          - node/README.md
       - internals/
       - CONTRIBUTING.md
       - native/

@@ -24,6 +24,10 @@ from consilium.appkit import plugins
 ROOT: Final = Path(__file__).resolve().parents[1]
 OUTSIDE_DOCS: Final = (
     "*.md",
+    "consensus/README.md",
+    "node/README.md",
+    "p2p/README.md",
+    "storage/README.md",
     "src/consilium/applications/**/README.md",
     "src/native/README.md",
     "tests/scenarios/README.md",
