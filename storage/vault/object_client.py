@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal, TypeVar, cast
 
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import Tolerance, periodically
 
 SILENCE_MAX_S: Final = 20.0
 """The base timeout of a request, which is extended according to its size."""
@@ -177,15 +178,15 @@ class ObjectClient:
 
     async def _watch(self) -> None:
         """Probe the store periodically to detect outages and recovery."""
-        while True:
-            if self._problem or self._loop.time() >= self._heard_s + WATCH_S:
-                with suppress(Refused):
-                    await self._try(
-                        lambda s3: s3.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1),
-                        frozenset(),
-                        SILENCE_MAX_S,
-                    )
-            await asyncio.sleep(WATCH_AWAY_S)
+        await periodically(WATCH_AWAY_S, self._probe, tolerance=Tolerance((Refused,)))
+
+    async def _probe(self) -> None:
+        if self._problem or self._loop.time() >= self._heard_s + WATCH_S:
+            await self._try(
+                lambda s3: s3.list_objects_v2(Bucket=self._bucket, Prefix=self._prefix, MaxKeys=1),
+                frozenset(),
+                SILENCE_MAX_S,
+            )
 
     def interrupt(self) -> None:
         """Cancel pending calls and reject new ones, without blocking."""

@@ -20,6 +20,7 @@ from consilium.config.loader import Config, load_config
 from consilium.config.wallet_passphrase import wallet_passphrase
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import FileVersion, change_marker
+from consilium.runtime.periodic import Tolerance, periodically
 
 LOOK_EVERY_S: Final = 2.0
 
@@ -66,10 +67,10 @@ class InstitutionWallet(HeldWallet):
 
         The check runs in a thread, so that a hung disk does not block the event loop.
         """
-        while True:
-            await asyncio.sleep(LOOK_EVERY_S)
-            with contextlib.suppress(OSError):  # the thread queue is full; the next poll follows soon
-                await asyncio.to_thread(self.look)
+        tolerance = Tolerance((OSError,))  # The thread queue is full, and the next poll follows soon.
+        await periodically(
+            LOOK_EVERY_S, lambda: asyncio.to_thread(self.look), wait_first=True, tolerance=tolerance
+        )
 
     def look(self) -> None:
         """Reload the wallet if its files have changed."""

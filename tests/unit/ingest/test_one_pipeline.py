@@ -149,7 +149,7 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
     await sources.connector(NORA)
     await sources.drain()
     message, compared, proceed = report(8, "F", {POTASSIUM: 1}), asyncio.Event(), asyncio.Event()
-    anchor, acquire, loop = ChartWriter.anchor, import_leases._ImportLease.acquire, asyncio.get_running_loop()
+    anchor, acquire, loop = ChartWriter.anchor, import_leases._acquire, asyncio.get_running_loop()
 
     async def stop_once(*arguments):
         if compared.is_set():
@@ -158,13 +158,13 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
         await proceed.wait()
         return await anchor(*arguments)
 
-    def report_wait(lease):
-        if not (is_free := acquire(lease)):
+    def report_wait(*arguments):
+        if not (is_free := acquire(*arguments)):
             loop.call_soon_threadsafe(proceed.set)
         return is_free
 
     monkeypatch.setattr(ChartWriter, "anchor", stop_once)
-    monkeypatch.setattr(import_leases._ImportLease, "acquire", report_wait)
+    monkeypatch.setattr(import_leases, "_acquire", report_wait)
     if first == "queue":
         await sources.mllp(message)
         await compared.wait()

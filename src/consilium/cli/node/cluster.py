@@ -23,6 +23,7 @@ from consilium.appkit.cli.runner import reported
 from consilium.ledger.errors import Refused
 from consilium.node.membership.genesis import terms
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.periodic import periodically
 from consilium.testkit.cluster import folder as clusters
 from consilium.testkit.cluster.folder import NodeReport
 
@@ -215,9 +216,11 @@ def _checked(folder: Path, only: Sequence[int] | None) -> Sequence[int] | None:
 
 async def _watch(folder: Path, console: Console) -> None:
     with Live(console=console, auto_refresh=False, screen=console.is_terminal) as live:
-        while True:
+
+        async def refresh() -> None:
             live.update(_table(folder, await clusters.cluster_status(folder)), refresh=True)
-            await asyncio.sleep(WATCH_S)
+
+        await periodically(WATCH_S, refresh)
 
 
 def _value(report: NodeReport) -> dict[str, Any]:

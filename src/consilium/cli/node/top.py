@@ -19,6 +19,7 @@ from consilium.cli.node.commands import summary
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.display_names import sanitise_name
+from consilium.runtime.periodic import periodically
 
 EPILOG = example("consilium top demo/node-0")
 LOOK_S: Final = 1.0
@@ -104,13 +105,20 @@ async def _follow(node: str, console: Console) -> None:
 
     The node is resolved on every poll, because its ports may change after a restart.
     """
-    pace, said = BlockRate(), await _ask(node)
+    pace, status = BlockRate(), await _ask(node)
     with Live(console=console, auto_refresh=False, screen=True) as live:
-        while True:
-            pace.note(monotonic_s(), int(said["height"]))
-            live.update(view(said, pace), refresh=True)
-            await asyncio.sleep(LOOK_S)
+
+        def show() -> None:
+            pace.note(monotonic_s(), int(status["height"]))
+            live.update(view(status, pace), refresh=True)
+
+        async def refresh() -> None:
+            nonlocal status
             try:
-                said = await _ask(node)
+                status = await _ask(node)
             except Refused as refusal:
-                said = {**said, "healthy": False, "reason": f"does not answer: {refusal.detail}"}
+                status = {**status, "healthy": False, "reason": f"does not answer: {refusal.detail}"}
+            show()
+
+        show()
+        await periodically(LOOK_S, refresh, wait_first=True)

@@ -18,6 +18,7 @@ from consilium.appkit.staff_actions import StaffActionsByApplication
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session
 from consilium.database import Database
+from consilium.database.leases import RENEW_EVERY_S
 from consilium.database.schema import IDENTITY
 from consilium.gateway import us_core
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
@@ -56,8 +57,7 @@ from consilium.gateway.rest.senders import SENDERS
 from consilium.gateway.review.routes import ReviewRoutes
 from consilium.gateway.search import routes as searching
 from consilium.gateway.search.projection import subset_for_read
-from consilium.gateway.shared.leases import RENEWAL_INTERVAL_MS
-from consilium.gateway.shared.upkeep import periodically
+from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.patients import Patients
 from consilium.gateway.smart.wiring import Smart
 from consilium.gateway.staff import actions as desks, chart_status, deaths
@@ -67,6 +67,7 @@ from consilium.gateway.subscriptions.wiring import Subscriptions
 from consilium.gateway.writes import routes as writing, validate_routes
 from consilium.ingest.queue.api import IngestionQueue
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import periodically
 
 SWEPT_S: Final = 1.0
 """The interval between evictions of expired charts."""
@@ -302,16 +303,16 @@ async def serve(
     watch = RevocationWatcher(session.rpc, session.chain_id, charts)
     backfill = IndexBackfill(exchange.journal, session)
     own_tasks = [
-        asyncio.create_task(periodically(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
-        asyncio.create_task(_sweep(charts), name="gateway.sweep"),
+        asyncio.create_task(upkeep(BACKFILL_INTERVAL_S, backfill.run), name="gateway.patient_index"),
+        asyncio.create_task(
+            periodically(SWEPT_S, lambda: _sweep(charts), wait_first=True), name="gateway.sweep"
+        ),
         asyncio.create_task(watch.run(), name="gateway.watch"),
         asyncio.create_task(subscriptions.run(), name="gateway.subscriptions"),
-        asyncio.create_task(periodically(SWEPT_S, exports.sweep), name="gateway.exports"),
-        asyncio.create_task(
-            periodically(RENEWAL_INTERVAL_MS / 1_000, exports.renew), name="gateway.export_leases"
-        ),
-        asyncio.create_task(periodically(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
-        asyncio.create_task(periodically(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
+        asyncio.create_task(upkeep(SWEPT_S, exports.sweep), name="gateway.exports"),
+        asyncio.create_task(upkeep(RENEW_EVERY_S, exports.renew), name="gateway.export_leases"),
+        asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, stores.sweep), name="gateway.expiry"),
+        asyncio.create_task(upkeep(EXPIRY_INTERVAL_S, audit_log.sweep), name="gateway.audit_log"),
         asyncio.create_task(applications.run_jobs(own.url), name="gateway.applications"),
     ]
     try:
@@ -341,9 +342,7 @@ async def serve(
 
 
 async def _sweep(charts: OpenCharts) -> None:
-    while True:
-        await asyncio.sleep(SWEPT_S)
-        charts.close_ended()
+    charts.close_ended()
 
 
 async def _database_problem(database: Database) -> str:

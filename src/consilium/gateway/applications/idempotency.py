@@ -8,7 +8,6 @@ Source: IETF draft-ietf-httpapi-idempotency-key-header.
 
 from __future__ import annotations
 
-import asyncio
 import hmac
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -21,9 +20,10 @@ from consilium.client.rpc import Committed
 from consilium.client.session import Keep, Session
 from consilium.client.transactions.outbox import Outbox
 from consilium.database import Database, DatabaseTransaction
+from consilium.database.leases import LeaseTable, new_holder
 from consilium.gateway.applications.schema import MENTIONS, REQUESTS, SCHEMA, STEPS
 from consilium.gateway.shared import rows
-from consilium.gateway.shared.leases import LEASE_MS, RENEWAL_INTERVAL_MS, new_holder
+from consilium.gateway.shared.schema import LEASE_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.retry import Retry
@@ -35,6 +35,7 @@ WAIT_S: Final = 20.0
 RESPONSE_BYTES_MAX: Final = 32 * 1024 * 1024
 SEED_BYTES: Final = 32
 
+_LEASES: Final = LeaseTable(REQUESTS, LEASE_MS, until="held_until_ms", keeps_rows=True)
 _WAITING: Final = Retry(first_s=0.05, max_s=0.5, within_s=WAIT_S)
 _T = TypeVar("_T")
 
@@ -92,28 +93,25 @@ class _StoredAttempt(Attempt):
         super().__init__(seed)
         self._database = database
         self._request = request
+        self._holder = holder
         self._until_ms = until_ms
         self._is_held = sa.and_(REQUESTS.c.id == request, REQUESTS.c.holder == holder)
-        self.is_finished = False
+        self._is_finished = False
 
     async def finish(self, reply: Reply) -> None:
         await self._database.run(self._finish, reply)
-        self.is_finished = True
+        self._is_finished = True
 
-    async def keep_lease(self) -> None:
-        while True:
-            await asyncio.sleep(RENEWAL_INTERVAL_MS / 1_000)
-            await self.set_lease(LEASE_MS)
-
-    async def set_lease(self, duration_ms: int) -> None:
-        def update() -> None:
-            with self._database.write() as transaction:
-                holder = {} if duration_ms else {"holder": ""}
-                values = {"held_until_ms": wall_ms() + duration_ms, **holder}
-                transaction.execute(REQUESTS.update().where(self._is_held).values(values))
-
-        with suppress(Refused):  # The lease then expires, and `_require_held` stops this attempt.
-            await self._database.run(update)
+    @asynccontextmanager
+    async def leased(self) -> AsyncIterator[None]:
+        """Keep the lease while the handler runs, and release it for a retry unless the response is stored."""
+        try:
+            async with _LEASES.renewing(self._database, self._request, self._holder):
+                yield
+        finally:
+            if not self._is_finished:
+                with suppress(Refused):  # The lease then expires.
+                    await self._database.run(_LEASES.release, self._database, self._request, self._holder)
 
     async def _load(self, step: str) -> bytes | None:
         def load() -> bytes | None:
@@ -174,7 +172,7 @@ class IdempotentRequests:
             if isinstance(found, Reply):
                 return found, True
             if found is not None:
-                async with _leased(found):
+                async with found.leased():
                     reply = await handle(found)
                     if reply.status < 500:
                         await found.finish(reply)
@@ -201,15 +199,14 @@ class IdempotentRequests:
                 if row.response is None:
                     raise Refused("gateway.response_gone")
                 return transaction.unpack(row.response, Reply)
-            elif row.held_until_ms > now_ms:
+            elif _LEASES.holder_of(transaction, request) is not None:
                 return None
             else:
                 seed, until_ms = transaction.decrypt(row.seed), row.until_ms
             values = {
                 "id": request,
                 "fingerprint": fingerprint,
-                "holder": holder,
-                "held_until_ms": now_ms + LEASE_MS,
+                **_LEASES.columns(holder),
                 "seed": transaction.encrypt(None, seed),
                 "response": None,
                 "names_patients": False,
@@ -218,15 +215,3 @@ class IdempotentRequests:
             }
             transaction.upsert(REQUESTS, values)
         return _StoredAttempt(self._database, request, holder, seed, until_ms)
-
-
-@asynccontextmanager
-async def _leased(attempt: _StoredAttempt) -> AsyncIterator[None]:
-    renewal = asyncio.create_task(attempt.keep_lease(), name="gateway.idempotency_lease")
-    try:
-        yield
-    finally:
-        renewal.cancel()
-        await asyncio.gather(renewal, return_exceptions=True)
-        if not attempt.is_finished:
-            await attempt.set_lease(0)

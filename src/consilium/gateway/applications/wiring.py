@@ -29,7 +29,7 @@ from consilium.gateway.rest.addresses import ID, ROOT, base_of
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
 from consilium.gateway.rest.route_options import RouteOptions
 from consilium.gateway.rest.values import private_json_response
-from consilium.gateway.shared.upkeep import periodically
+from consilium.gateway.shared.upkeep import upkeep
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import monotonic_s
 
@@ -108,10 +108,8 @@ class ApplicationRoutes:
         async with asyncio.TaskGroup() as group:
             for name, declared in self._applications.items():
                 for job in declared.jobs:
-                    group.create_task(
-                        periodically(job.interval_s, partial(self._run_job, name, job, fhir_url))
-                    )
-            await periodically(EXPIRY_INTERVAL_S, self.sweep)
+                    group.create_task(upkeep(job.interval_s, partial(self._run_job, name, job, fhir_url)))
+            await upkeep(EXPIRY_INTERVAL_S, self.sweep)
 
     async def _run_job(self, application: str, job: Job, fhir_url: str) -> None:
         shared = self._shared

@@ -20,10 +20,12 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.rest.addresses import base_of, route_of
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
+from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically
 from consilium.runtime.retry import Retry
 
 MESSAGES_PER_CONNECTION: Final = 2_000
-PAUSE: Final = Retry(first_s=1.0, max_s=30.0)
+IDLE_S: Final = 1.0
+BACKOFF: Final = Retry(first_s=2.0, max_s=30.0)
 NOT_AUDITED: Final = ("/metrics", "/livez", "/health", "/healthz", "/fhir/metadata")
 
 _LEDGER_ID: Final = re.compile(r"[0-9a-f]{32}")
@@ -98,16 +100,16 @@ class AuditFeed:
 
     async def run(self) -> None:
         """Deliver the queue until cancelled. Only one of the institution's gateways delivers at a time."""
-        failures = 0
-        while True:
-            try:
-                is_more = await self.deliver()
-                failures = 0
-            except (Refused, OSError) as error:
-                _log.warning("gateway.audit_not_delivered", reason=str(error) or type(error).__name__)
-                failures, is_more = failures + 1, False
-            if not is_more:
-                await asyncio.sleep(PAUSE.delay_s(failures + 1))
+
+        async def deliver() -> Pause | None:
+            return Pause(0) if await self.deliver() else None
+
+        def report(failure: Failure) -> None:
+            _log.warning(
+                "gateway.audit_not_delivered", reason=str(failure.error) or type(failure.error).__name__
+            )
+
+        await periodically(IDLE_S, deliver, tolerance=Tolerance((Refused, OSError), report, BACKOFF))
 
     async def flush(self) -> None:
         """Try once to deliver the whole queue before the process exits. What remains stays queued."""

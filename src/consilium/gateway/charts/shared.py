@@ -15,10 +15,10 @@ from typing import Final
 import structlog
 
 from consilium.database import Database
+from consilium.database.leases import new_holder
 from consilium.gateway.charts.chart import Charts, OpenChart
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.shared import rows
-from consilium.gateway.shared.leases import new_holder
 from consilium.gateway.shared.schema import OPEN_CHARTS, SCHEMA
 from consilium.ledger.errors import Refused
 

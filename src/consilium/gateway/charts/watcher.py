@@ -10,7 +10,6 @@ this node is in sync. Without a quorum or an event stream, it evicts those recor
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -33,6 +32,7 @@ from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import Failure, Tolerance, periodically
 
 LOST_S: Final = 1.0
 """How long the event stream may be down before other institutions' records are evicted."""
@@ -113,30 +113,34 @@ class RevocationWatcher:
 
     async def _follow(self) -> None:
         """Act on each event as soon as it is committed. A revocation must not wait for the next block."""
-        while True:
-            try:
-                height = int((await self._rpc.status())["height"])
-                # The subscription below covers every later block.
-                self._hears = True
-                self._update_cache()
-                async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
-                    self._handle_event(item.event.kind, item.event.subjects)
-            except Refused as refusal:
-                if self._hears:
-                    _log.warning("gateway.events_lost", code=refusal.code, detail=refusal.detail)
-                self._hears = False
-                self._update_cache()
-            await asyncio.sleep(LOST_S)
+
+        async def listen() -> None:
+            height = int((await self._rpc.status())["height"])
+            # The subscription below covers every later block.
+            self._hears = True
+            self._update_cache()
+            async for item in self._rpc.subscribe(Cursor(height + 1, -1), KINDS, give_up_s=LOST_S):
+                self._handle_event(item.event.kind, item.event.subjects)
+
+        def report(failure: Failure) -> None:
+            if self._hears:
+                _log.warning("gateway.events_lost", code=failure.error.code, detail=failure.error.detail)
+            self._hears = False
+            self._update_cache()
+
+        await periodically(LOST_S, listen, tolerance=Tolerance((Refused,), report))
 
     async def _follow_certified(self) -> None:
         """Mark a chart as outdated again once its new records are certified. A read before that could not open them."""
         cursor: EventCursor | None = None
-        while True:
-            with contextlib.suppress(Refused):  # `_follow` reports a lost node.
-                cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_NEWS_NAMES))
-                async for item in cursor.follow():
-                    self._charts.note_news(item.event.subjects[0])
-            await asyncio.sleep(LOST_S)
+
+        async def listen() -> None:
+            nonlocal cursor
+            cursor = cursor or await EventCursor.from_now(self._rpc, sorted(_NEWS_NAMES))
+            async for item in cursor.follow():
+                self._charts.note_news(item.event.subjects[0])
+
+        await periodically(LOST_S, listen, tolerance=Tolerance((Refused,)))  # `_follow` reports a lost node.
 
     def _handle_event(self, kind: str, subjects: Sequence[bytes]) -> None:
         if kind in _FOR_ALL_NAMES:
@@ -149,7 +153,9 @@ class RevocationWatcher:
     async def _check_sync(self) -> None:
         """Check with the validators that the node is in sync, while other institutions' records are open."""
         confirmed_s = -CONFIRMED_S
-        while True:
+
+        async def check() -> None:
+            nonlocal confirmed_s
             asked_s = self._monotonic()
             if (self._is_whole and not self._charts.has_others) or await self._has_every_block():
                 confirmed_s = asked_s
@@ -159,7 +165,8 @@ class RevocationWatcher:
                 self._update_cache()
                 if not is_whole:
                     _log.warning("gateway.network_silent")
-            await asyncio.sleep(ASKED_EVERY_S)
+
+        await periodically(ASKED_EVERY_S, check)
 
     async def _has_every_block(self) -> bool:
         nonce = random(NONCE_BYTES)

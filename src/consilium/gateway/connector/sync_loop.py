@@ -25,7 +25,8 @@ from consilium.gateway.connector.state_store import SyncStateStore
 from consilium.gateway.connector.status import StatusWriter
 from consilium.gateway.connector.submission import ChangeSubmitter
 from consilium.ledger.errors import Refused
-from consilium.runtime.clock import monotonic_s, wall_s
+from consilium.runtime.clock import wall_s
+from consilium.runtime.periodic import Failure, Tolerance, periodically
 
 _OF_TYPE: Final = frozenset({"following.bad_answer", "following.denied", "following.many_gone"})
 """Errors that affect one resource type and do not stop the cycle."""
@@ -60,23 +61,15 @@ class SyncLoop:
 
     async def run(self) -> None:
         """Run sync cycles until cancelled."""
-        backoff, failures = BACKOFF._replace(jitter=None), 0
-        while True:
-            began_s = monotonic_s()
-            try:
-                await self.once()
-            except Refused as refusal:
-                failures += 1
-                pause_s = backoff.delay_s(failures)
-                _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
-                await asyncio.to_thread(self._parts.status.waits, refusal, pause_s)
-                await asyncio.sleep(pause_s)
-                self._served = None
-            else:
-                failures = 0
-                # Exports are expensive, so let the server rest for at least as long as the cycle took.
-                took_s = monotonic_s() - began_s
-                await asyncio.sleep(max(self._parts.asking.source.every_s, took_s))
+        tolerance = Tolerance((Refused,), self._report, BACKOFF._replace(jitter=None))
+        # Exports are expensive, so let the server rest for at least as long as the cycle took.
+        await periodically(self._parts.asking.source.every_s, self.once, rest_factor=1, tolerance=tolerance)
+
+    async def _report(self, failure: Failure) -> None:
+        refusal, pause_s = failure.error, failure.pause_s
+        _log.warning("following.waits", code=refusal.code, detail=refusal.detail, pause_s=pause_s)
+        await asyncio.to_thread(self._parts.status.waits, refusal, pause_s)
+        self._served = None
 
     async def run_once(self) -> int:
         """Run one cycle, wait for the ledger, and return the number of changes. An error is also stored in the status.

@@ -7,6 +7,10 @@ from typing import Final
 import sqlalchemy as sa
 
 from consilium.database import StoreSchema, patient_column
+from consilium.database.leases import LeaseTable
+
+LEASE_MS: Final = 8_000
+"""How long a job, an export or a request waits for a gateway that has stopped."""
 
 SCHEMA: Final = StoreSchema("gateway")
 SECRETS: Final = SCHEMA.table(
@@ -27,6 +31,7 @@ LEASES: Final = SCHEMA.table(
     sa.Column("until_ms", sa.BigInteger, nullable=False),
     backed_up=False,
 )
+JOB_LEASES: Final = LeaseTable(LEASES, LEASE_MS)
 OPEN_CHARTS: Final = SCHEMA.table(
     "open_charts",
     sa.Column("requester", sa.LargeBinary, primary_key=True),

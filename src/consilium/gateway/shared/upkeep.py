@@ -1,26 +1,17 @@
-"""Run periodic background work that outlasts an outage of the database or the node."""
+"""The error policy of the gateway's housekeeping, which outlasts an outage of the database or the node."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
 
 import structlog
 
-from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import log_outages, periodically
 
-_log = structlog.get_logger("gateway")
-
-
-async def periodically(interval_s: float, work: Callable[[], Awaitable[object]]) -> None:
-    """Repeat `work` until cancelled. A failure is retried at the next interval, and logged once for each outage."""
-    failure = ""
-    while True:
-        await asyncio.sleep(interval_s)
-        try:
-            await work()
-            failure = ""
-        except Refused as refusal:
-            if refusal.code != failure:
-                _log.warning("gateway.sweep_failed", code=refusal.code, detail=refusal.detail)
-            failure = refusal.code
+upkeep: Final = partial(
+    periodically,
+    wait_first=True,
+    tolerance=log_outages(structlog.get_logger("gateway"), "gateway.sweep_failed"),
+)
+"""Repeats work at an interval, starting after the first one. A refusal is logged once for each outage."""

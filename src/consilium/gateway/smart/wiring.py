@@ -21,7 +21,7 @@ from consilium.appkit.routes import Routes
 from consilium.client.session import Session
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.capability import DeclaredCapabilities
-from consilium.gateway.shared.upkeep import periodically
+from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.smart.browser_sessions import BrowserSessions
 from consilium.gateway.smart.cds_clients import CdsClients
 from consilium.gateway.smart.client_registry import Clients
@@ -108,7 +108,7 @@ async def open_smart_server(
         patients = Patients(institution, hospital.known, hospital.systems)
         logins = Logins(server, provider, staff, shifts, patients, apps)
         tokens = applications.Applications(server, clients, shifts, patients, fetcher, apps, institution)
-        sweeping = asyncio.create_task(periodically(SWEPT_S, sweep), name="gateway.logins")
+        sweeping = asyncio.create_task(upkeep(SWEPT_S, sweep), name="gateway.logins")
         try:
             yield Smart(
                 askers=TokenAskers(clients, store, shifts, patient_apps=apps),

@@ -17,11 +17,12 @@ from consilium.client.events import EventCursor, fork_since
 from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.rpc.results import EventAt
 from consilium.gateway.consent.drafts import Drafts, ProposalEntry
-from consilium.gateway.shared.upkeep import periodically
+from consilium.gateway.shared.upkeep import upkeep
 from consilium.gateway.subscriptions import requests, topics
 from consilium.gateway.subscriptions.models import Subscription
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import Failure, Tolerance, periodically
 
 LOST_S: Final = 1.0
 BEGUN_S: Final = 10.0
@@ -81,30 +82,34 @@ class EventCollector:
         """Follow ledger events and proposed consents until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
-            group.create_task(periodically(SCANNED_S, self._scan_if_subscribed))
+            group.create_task(upkeep(SCANNED_S, self._scan_if_subscribed))
 
     # --- the ledger ---
 
     async def _follow(self) -> None:
         silent = False
-        while True:
-            try:
-                if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
-                    await self._database.run(self._store.rewind, fork)
-                after = await self._database.run(self._store.start, await self._after_tip())
-                cursor = EventCursor(self._rpc, topics.KINDS, after=after)
-                self._begun.set()
-                passed, height, active = 0, -1, list[Subscription]()
-                async for item in cursor.follow():
-                    silent = False
-                    if item.cursor.height != height:  # A new subscription starts with a later block.
-                        height, active = item.cursor.height, await self._active()
-                    passed = await self._queue_event(item, active, passed)
-            except Refused as refusal:
-                if not silent:
-                    _log.warning("gateway.news_not_heard", code=refusal.code, detail=refusal.detail)
-                silent = True
-            await asyncio.sleep(LOST_S)
+
+        async def listen() -> None:
+            nonlocal silent
+            if fork := await fork_since(self._rpc, await self._database.query(self._store.generation)):
+                await self._database.run(self._store.rewind, fork)
+            after = await self._database.run(self._store.start, await self._after_tip())
+            cursor = EventCursor(self._rpc, topics.KINDS, after=after)
+            self._begun.set()
+            passed, height, active = 0, -1, list[Subscription]()
+            async for item in cursor.follow():
+                silent = False
+                if item.cursor.height != height:  # A new subscription starts with a later block.
+                    height, active = item.cursor.height, await self._active()
+                passed = await self._queue_event(item, active, passed)
+
+        def report(failure: Failure) -> None:
+            nonlocal silent
+            if not silent:
+                _log.warning("gateway.news_not_heard", code=failure.error.code, detail=failure.error.detail)
+            silent = True
+
+        await periodically(LOST_S, listen, tolerance=Tolerance((Refused,), report))
 
     async def _queue_event(self, item: EventAt, active: Iterable[Subscription], passed: int) -> int:
         """Queue an event. Return the number of irrelevant events since the cursor was last saved."""

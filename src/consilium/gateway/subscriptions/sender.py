@@ -17,10 +17,11 @@ from urllib.parse import urlsplit
 
 import structlog
 
+from consilium.database.leases import Lease
 from consilium.gateway.audit.events import EXPORT, Activity
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.core.subscribers import Subscribers, automated_requester
-from consilium.gateway.shared.leases import Lease
+from consilium.gateway.shared import schema as shared_schema
 from consilium.gateway.subscriptions import notifications
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.gateway.subscriptions.models import (
@@ -113,7 +114,8 @@ class NotificationSender:
         self._bells: dict[str, _Signals] = {}
         self._added = asyncio.Event()
         self._database = store.database
-        self._lease = Lease(store.database, LEASE)
+        store.database.prepare(shared_schema.SCHEMA)
+        self._lease = Lease(store.database, shared_schema.JOB_LEASES, LEASE)
         self._revisions: dict[str, int] = {}
         self._position = 0
 

@@ -19,8 +19,8 @@ from typing import Final
 from aiohttp import WSCloseCode, WSMsgType, web
 from aiohttp.abc import AbstractStreamWriter
 
+from consilium.database.leases import new_holder
 from consilium.gateway.shared.expiring_map import ExpiringMap
-from consilium.gateway.shared.leases import new_holder
 from consilium.gateway.subscriptions.store import Store
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms

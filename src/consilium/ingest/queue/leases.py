@@ -10,28 +10,25 @@ old work if it gets the lease back for a later batch.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Collection
 from typing import Final
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, PatientRef
+from consilium.database.leases import LeaseTable, new_holder
 from consilium.ingest.queue.tables import IMPORT_LEASES, LEASES
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
 LEASE_MS: Final = 10_000
-RENEW_EVERY_S: Final = 2.0
-HOLDER_BYTES: Final = 16
+RECORDERS: Final = LeaseTable(LEASES, LEASE_MS, keeps_rows=True)
+IMPORTS: Final = LeaseTable(IMPORT_LEASES, LEASE_MS)
 
-_NOW, _HOLDER = sa.bindparam("now_ms", type_=sa.BigInteger), sa.bindparam("me", type_=sa.LargeBinary)
-_IMPORTING: Final = sa.select(IMPORT_LEASES.c.patient).where(IMPORT_LEASES.c.until_ms > _NOW)
-_IMPORT: Final = _IMPORTING.where(IMPORT_LEASES.c.patient == sa.bindparam("of"))
 _IS_AVAILABLE: Final = (
-    (LEASES.c.due_ms <= _NOW)
-    & ((LEASES.c.holder == _HOLDER) | (LEASES.c.until_ms <= _NOW))
-    & LEASES.c.patient.not_in(_IMPORTING)
+    (LEASES.c.due_ms <= sa.bindparam("now_ms", type_=sa.BigInteger))
+    & RECORDERS.is_available
+    & LEASES.c.patient.not_in(sa.select(IMPORT_LEASES.c.patient).where(IMPORTS.is_live))
 )
 _AVAILABLE: Final = (
     sa.select(LEASES.c.patient)
@@ -43,7 +40,7 @@ _LEASE: Final = LEASES.select().where(LEASES.c.patient == sa.bindparam("of"))
 _UPDATE: Final = LEASES.update().where(LEASES.c.patient == sa.bindparam("of"))
 _CLAIM: Final = _UPDATE.where(_IS_AVAILABLE)
 _DELETE: Final = LEASES.delete().where(LEASES.c.patient == sa.bindparam("of"))
-_UPDATE_OWN: Final = _UPDATE.where(LEASES.c.holder == _HOLDER)
+_UPDATE_OWN: Final = _UPDATE.where(LEASES.c.holder == sa.bindparam("me"))
 
 
 class Leases:
@@ -56,25 +53,21 @@ class Leases:
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self.holder = secrets.token_bytes(HOLDER_BYTES)
+        self.holder = new_holder().encode()
         self.is_recording = False
         self._claimed: dict[PatientRef, int] = {}
         """The numbers of the leases under which this process is recording."""
 
     def first_lease(self, patient: PatientRef, number: int) -> dict[str, object]:
         """Return the row for a patient who had no pending part before the one with this number."""
-        until_ms = wall_ms() + LEASE_MS if self.is_recording else 0
-        return {
-            "patient": patient,
-            "due_ms": 0,
-            "number": number,
-            "holder": self.holder,
-            "until_ms": until_ms,
-        }
+        lease = (
+            RECORDERS.columns(self.holder) if self.is_recording else {"holder": self.holder, "until_ms": 0}
+        )
+        return {"patient": patient, "due_ms": 0, "number": number, **lease}
 
     def available(self, busy: Collection[PatientRef], most: int) -> list[PatientRef]:
         """Return the due patients who are neither `busy` nor leased to another process, longest waiting first."""
-        values = {"now_ms": wall_ms(), "me": self.holder, "most": most + len(busy)}
+        values = {**RECORDERS.parameters(self.holder), "most": most + len(busy)}
         with self._database.read() as transaction:
             return [one for one in transaction.execute(_AVAILABLE, values).scalars() if one not in busy][
                 :most
@@ -88,13 +81,7 @@ class Leases:
             self._claimed[patient] = lease.number
             return True
         with self._database.write() as transaction:
-            now_ms = wall_ms()
-            values = {
-                "now_ms": now_ms,
-                "me": self.holder,
-                "holder": self.holder,
-                "until_ms": now_ms + LEASE_MS,
-            }
+            values = RECORDERS.parameters(self.holder) | RECORDERS.columns(self.holder)
             if not transaction.execute(_CLAIM, {"of": patient, **values}).rowcount:
                 return False
             self._claimed[patient] = transaction.execute(_LEASE, {"of": patient}).one().number
@@ -108,7 +95,7 @@ class Leases:
 
     def require_no_import(self, transaction: DatabaseTransaction, patient: PatientRef) -> None:
         """Raise Refused `receiving.taken_over` if a file import has leased the patient's chart."""
-        if transaction.execute(_IMPORT, {"of": patient, "now_ms": wall_ms()}).first() is not None:
+        if IMPORTS.holder_of(transaction, patient) is not None:
             raise Refused("receiving.taken_over", "a file import is changing the patient's chart")
 
     def finish(self, transaction: DatabaseTransaction, patient: PatientRef, following: int | None) -> None:
@@ -121,13 +108,11 @@ class Leases:
 
     def renew(self, patients: Collection[PatientRef]) -> None:
         """Extend those of the patients' leases that this process holds."""
-        with self._database.write() as transaction:
-            values = {"me": self.holder, "until_ms": wall_ms() + LEASE_MS}
-            transaction.execute(_UPDATE_OWN, [{"of": one, **values} for one in patients])
+        RECORDERS.renew(self._database, patients, self.holder)
 
     def pass_on(self, transaction: DatabaseTransaction, patient: PatientRef, holder: bytes) -> None:
         """Give a patient's lease to another process."""
-        transaction.execute(_UPDATE, {"of": patient, "holder": holder, "until_ms": wall_ms() + LEASE_MS})
+        transaction.execute(_UPDATE, {"of": patient, **RECORDERS.columns(holder)})
 
     def postpone(self, patient: PatientRef, until_ms: int) -> None:
         """Postpone a patient's pending records until `until_ms`. Any process may then take the lease."""
@@ -138,7 +123,4 @@ class Leases:
 
     def release_all(self) -> None:
         """Give up this process's leases, so that others need not wait for them to expire."""
-        with self._database.write() as transaction:
-            transaction.execute(
-                LEASES.update().where(LEASES.c.holder == self.holder).values(holder=None, until_ms=0)
-            )
+        RECORDERS.release_all(self._database, self.holder)

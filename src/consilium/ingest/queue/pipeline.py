@@ -22,11 +22,11 @@ import structlog
 
 from consilium.client.session import Session
 from consilium.database import PatientRef, errors as database_errors
+from consilium.database.leases import RENEW_EVERY_S
 from consilium.ingest.queue.api import AcceptedBatch, AcceptedRecord, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.contents import Share, decode_share
 from consilium.ingest.queue.held_parts import HeldParts
 from consilium.ingest.queue.inbox import GROUP_PARTS_MAX, Group, Inbox, Row, State
-from consilium.ingest.queue.leases import RENEW_EVERY_S
 from consilium.ingest.queue.recorder import SMALL_BYTES, QueueRecorder, RecordingProgress
 from consilium.ingest.queue.splitter import BatchSplitter
 from consilium.ingest.queue.withdrawals import RecordWithdrawer
@@ -35,6 +35,7 @@ from consilium.runtime import tracing
 from consilium.runtime.batching import Batcher
 from consilium.runtime.clock import monotonic_s, wall_ms
 from consilium.runtime.logging.throttle import LogThrottle
+from consilium.runtime.periodic import Tolerance, periodically
 from consilium.runtime.threads import own_threads
 from consilium.runtime.transient_errors import is_transient_error
 
@@ -273,13 +274,14 @@ class IngestionPipeline:
                 await asyncio.to_thread(self.leases.release_all)
 
     async def _renew_leases(self) -> None:
-        while True:
-            await asyncio.sleep(RENEW_EVERY_S)
+        async def renew() -> None:
             if self._busy:
-                try:
-                    await asyncio.to_thread(self.leases.renew, set(self._busy))
-                except Refused as refusal:
-                    self._log_delay("receiving.stands_still", refusal)
+                await asyncio.to_thread(self.leases.renew, set(self._busy))
+
+        tolerance = Tolerance(
+            (Refused,), lambda failure: self._log_delay("receiving.stands_still", failure.error)
+        )
+        await periodically(RENEW_EVERY_S, renew, wait_first=True, tolerance=tolerance)
 
     async def _record(self, group: asyncio.TaskGroup, at_once_max: int, interval_s: float) -> None:
         """Run the recording loop. Errors such as a full disk are logged and retried, so that reads keep working."""

@@ -17,6 +17,7 @@ import structlog
 
 from consilium.ledger.errors import Refused
 from consilium.runtime.files import FileVersion, change_marker
+from consilium.runtime.periodic import Tolerance, periodically
 
 LOOK_EVERY_S: Final = 2.0
 
@@ -56,10 +57,10 @@ class Certificate:
 
         The check runs in a thread, so that a hung disk does not block the event loop.
         """
-        while True:
-            await asyncio.sleep(LOOK_EVERY_S)
-            with contextlib.suppress(OSError):  # the thread queue is full; the next poll follows soon
-                await asyncio.to_thread(self.look)
+        tolerance = Tolerance((OSError,))  # The thread queue is full, and the next poll follows soon.
+        await periodically(
+            LOOK_EVERY_S, lambda: asyncio.to_thread(self.look), wait_first=True, tolerance=tolerance
+        )
 
     def look(self) -> None:
         """Reload the files if they have changed and have been stable since the previous poll."""

@@ -1,17 +1,19 @@
 """Two gateways share one database, and a request with an idempotency key has one effect."""
 
 import asyncio
+from contextlib import contextmanager
 from unittest import mock
 
 import pytest
 
 from consilium.client.operations.records import records
 from consilium.contracts.people import identity
+from consilium.database import leases
 from consilium.gateway.applications import idempotency
 from consilium.gateway.applications.idempotency import KEPT_MS, IdempotentRequests, Reply
 from consilium.gateway.applications.schema import MENTIONS, REQUESTS, SCHEMA, STEPS
 from consilium.gateway.shared import rows
-from consilium.gateway.shared.leases import LEASE_MS
+from consilium.gateway.shared.schema import LEASE_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.chain import wallet_of
@@ -25,8 +27,11 @@ def returning(reply=DONE):
     return mock.AsyncMock(return_value=reply)
 
 
+@contextmanager
 def later(by_ms):
-    return mock.patch.object(idempotency, "wall_ms", return_value=wall_ms() + by_ms)
+    clock = mock.Mock(return_value=wall_ms() + by_ms)
+    with mock.patch.object(idempotency, "wall_ms", clock), mock.patch.object(leases, "wall_ms", clock):
+        yield
 
 
 async def test_another_gateway_replays_the_response_and_refuses_another_body(database):

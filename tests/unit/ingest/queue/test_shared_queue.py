@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from consilium.appkit import plugins
-from consilium.database import open_database, suspensions
+from consilium.database import leases as database_leases, open_database, suspensions
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.mllp.frames import Frame
 from consilium.gateway.mllp.handler import MessageHandler
@@ -57,7 +57,8 @@ def handler_of(hospital):
 def let_leases_expire(monkeypatch):
     """Move the leases' clock past every lease that exists."""
     later_ms = leases.wall_ms() - wall_ms() + 2 * leases.LEASE_MS
-    monkeypatch.setattr(leases, "wall_ms", lambda: wall_ms() + later_ms)
+    for module in (leases, database_leases):
+        monkeypatch.setattr(module, "wall_ms", lambda: wall_ms() + later_ms)
 
 
 async def test_two_gateways_give_a_patient_one_account_and_record_each_result_once(opened):

@@ -9,6 +9,7 @@ import msgspec
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction
+from consilium.database.leases import new_holder
 from consilium.gateway.bulk.export.schema import (
     CHUNKS,
     DISCARDED,
@@ -20,7 +21,7 @@ from consilium.gateway.bulk.export.schema import (
 )
 from consilium.gateway.bulk.export.writing import Chunk, File
 from consilium.gateway.shared import rows
-from consilium.gateway.shared.leases import LEASE_MS, new_holder
+from consilium.gateway.shared.schema import LEASE_MS
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
