@@ -28,19 +28,63 @@ SERIAL_TIERS = ("safety", "soak")
 """Each test of these tiers uses the whole machine."""
 PLUGINS = ("-p", "scripts._test_bar", "-p", "tests.preloaded")
 WORKERS_MAX = 8
-PASSED, FAILED, NO_TESTS_COLLECTED = 0, 1, 5
+CHANGED = "--changed"
+PATHS_SHOWN_MAX = 5
+PASSED, FAILED, USAGE_ERROR, NO_TESTS_COLLECTED = 0, 1, 4, 5
 
 
 def main(arguments: list[str]) -> int:
     tiers = list(dict.fromkeys(tier for flag in arguments for tier in TIERS_OF_FLAG.get(flag, ())))
     arguments = [argument for argument in arguments if argument not in TIERS_OF_FLAG]
+    if any(argument.partition("=")[0] == CHANGED for argument in arguments):
+        return _run_changed(tiers, *_split_revision(arguments))
     if all(argument.startswith("-") for argument in arguments):
         _compile_tests()
         if "integration" in tiers:
             _install_conformance_tools()
     if len(tiers) > 1:
-        return _run_tiers(tiers, arguments)
+        return _run_tiers({tier: [] for tier in tiers}, arguments)
     return _pytest(tiers[0] if tiers else None, arguments)
+
+
+def _split_revision(arguments: list[str]) -> tuple[str, list[str]]:
+    """Return the revision that follows `--changed`, by default HEAD, and the arguments for pytest."""
+    index = [argument.partition("=")[0] for argument in arguments].index(CHANGED)
+    revision, following = arguments[index].partition("=")[2], arguments[index + 1 :]
+    if not revision and following and not following[0].startswith("-"):
+        revision, *following = following
+    return revision or "HEAD", [*arguments[:index], *following]
+
+
+def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
+    """Print and run the tests that the changes since a revision can affect. Tier flags narrow the selection."""
+    from tests import changes
+
+    try:
+        paths = changes.changed_paths(revision)
+    except changes.UnknownChanges as error:
+        print(f"error: cannot list the changes since {revision}: {error}", file=sys.stderr)
+        return USAGE_ERROR
+    if not paths:
+        print(f"Nothing has changed since {revision}. To test the last commit, use {CHANGED} HEAD~1.")
+        return PASSED
+    selections = {path: changes.selection_for(path) for path in paths}
+    for reason in dict.fromkeys(selection.reason for selection in selections.values()):
+        causes = [path for path in paths if selections[path].reason == reason]
+        others = f" and {len(causes) - PATHS_SHOWN_MAX} more" if len(causes) > PATHS_SHOWN_MAX else ""
+        print(f"Changed: {', '.join(causes[:PATHS_SHOWN_MAX])}{others}\n  {reason}")
+    plan = changes.paths_by_tier(selections.values())
+    plan = {tier: targets for tier, targets in plan.items() if not tiers or tier in tiers}
+    for tier, targets in plan.items():
+        print(f"Selected in the {tier} tier: {' '.join(targets) or 'all tests'}", flush=True)
+    if not plan:
+        print("No test is selected.")
+        return PASSED
+    if not all(plan.values()):
+        _compile_tests()
+    if plan.get("integration") == []:
+        _install_conformance_tools()
+    return _run_tiers(plan, arguments)
 
 
 def _compile_tests() -> None:
@@ -54,14 +98,14 @@ def _install_conformance_tools() -> None:
     subprocess.run([sys.executable, "-m", "tests.conformance.tools"], cwd=ROOT, check=False)
 
 
-def _run_tiers(tiers: list[str], arguments: list[str]) -> int:
-    """Run the tiers one after the other. A failed test does not stop the later tiers, but an interrupt does."""
+def _run_tiers(paths_by_tier: dict[str, list[str]], arguments: list[str]) -> int:
+    """Run each tier on its paths, or whole if it has none. Only an interrupt stops the later tiers."""
     started_s = time.monotonic()
     statuses: list[int] = []
     with tempfile.TemporaryDirectory() as folder:
-        for tier in tiers:
+        for tier, paths in paths_by_tier.items():
             print(f"The {tier} tier:", flush=True)
-            statuses.append(_pytest(tier, [*arguments, f"--junitxml={folder}/{tier}.xml"]))
+            statuses.append(_pytest(tier, [*arguments, f"--junitxml={folder}/{tier}.xml", *paths]))
             if statuses[-1] not in (PASSED, FAILED, NO_TESTS_COLLECTED):
                 print(f"pytest exited with status {statuses[-1]}. No further tier was run.", flush=True)
                 break
@@ -95,4 +139,5 @@ def _summary(reports: list[Path], seconds: float) -> str:
 
 
 if __name__ == "__main__":
+    sys.path.insert(0, str(ROOT))
     sys.exit(main(sys.argv[1:]))

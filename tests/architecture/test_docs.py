@@ -13,6 +13,8 @@ PAGES = sorted(
     for page in (*PROJECT.glob("*.md"), *(PROJECT / "docs").rglob("*.md"), *(PROJECT / "tests").rglob("*.md"))
     if "node_modules" not in page.parts
 )
+CODE_PAGES = sorted({page.resolve() for folder in FLOORS for page in (PACKAGE / folder).rglob("*.md")})
+"""The pages beside the code. They may name files relative to their own folder, so only their links are checked."""
 FOLDERS = (*FLOORS, "deploy", "docs", "scripts", "src/consilium", "src/native", "tests", "web")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[A-Za-z0-9_./-]*)(?![<A-Za-z0-9_./-])")
 LINK = re.compile(r"\[[^\]]+\]\(([^)\s#]*)(?:#([^)\s]+))?\)")
@@ -41,7 +43,7 @@ def test_files_that_are_named_exist(page: Path) -> None:
     assert sorted({name for name in _names(page) if not _exists(name)}) == []
 
 
-@for_each("page", PAGES, ids=lambda page: str(page.relative_to(PROJECT)))
+@for_each("page", [*PAGES, *CODE_PAGES], ids=lambda page: str(page.relative_to(PROJECT)))
 def test_links_lead_somewhere(page: Path) -> None:
     broken = []
     for target, anchor in LINK.findall(CODE.sub("", page.read_text(encoding="utf-8"))):

@@ -1,0 +1,116 @@
+"""`scripts/test --changed` selects the tests that a change can affect, and prints its reasons."""
+
+import subprocess
+
+import pytest
+
+from scripts import _test
+from tests import changes
+
+CLAIMS = "src/consilium/applications/claims"
+
+
+def plan(*paths):
+    return changes.paths_by_tier(map(changes.selection_for, paths))
+
+
+def test_an_application_selects_its_own_tests_in_every_tier():
+    assert plan("src/consilium/applications/timestamps/manifest.py") == {
+        key: ["src/consilium/applications/timestamps/tests"] for key in changes.TIERS
+    }
+
+
+def test_an_application_also_selects_the_applications_that_use_its_hooks():
+    selection = changes.selection_for("src/consilium/applications/accounts/contract/__init__.py")
+    assert ("integration", f"{CLAIMS}/tests") in selection.targets
+    assert "claims" in selection.reason
+    assert "accounts" not in changes.hook_users("claims")
+
+
+@pytest.mark.parametrize(
+    ("path", "package"),
+    [
+        ("consensus/replica.py", "consensus"),
+        ("storage/trie.py", "storage"),
+        ("src/consilium/ledger/codec.py", "ledger"),
+        ("node/sync/snapshots.py", "node/sync"),
+    ],
+)
+def test_the_kernel_selects_the_whole_default_and_safety_tiers(path, package):
+    assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"], "safety": []}
+
+
+@pytest.mark.parametrize(
+    ("path", "package"), [("src/consilium/gateway/gate/new.py", "gateway"), ("node/custody/new.py", "node")]
+)
+def test_another_package_selects_the_default_tier_and_its_integration_tests(path, package):
+    assert plan(path) == {"default": [], "integration": [f"tests/unit/{package}"]}
+
+
+def test_a_page_selects_the_link_checks_and_the_tests_that_run_its_examples():
+    assert plan("consensus/README.md")["default"] == sorted(changes.PAGE_CHECKS)
+    assert "tests/cluster/test_pages.py" in plan("docs/guides/integrators/sdk.md")["integration"]
+    assert f"{CLAIMS}/tests/test_cluster.py" in plan(f"{CLAIMS}/README.md")["integration"]
+
+
+@pytest.mark.parametrize("path", ["pyproject.toml", "tests/cluster/desk.py", "src/native/src/lib.rs", "new"])
+def test_a_path_without_a_rule_selects_everything(path):
+    assert plan(path, "README.md") == {"default": [], "integration": [], "safety": []}
+
+
+def test_a_test_file_is_selected_once_and_not_after_its_deletion():
+    assert plan(f"{CLAIMS}/tests/test_cluster.py")["default"] == [f"{CLAIMS}/tests/test_cluster.py"]
+    assert plan(f"{CLAIMS}/tests/test_cluster.py", f"{CLAIMS}/errors.py") == plan(f"{CLAIMS}/errors.py")
+    assert plan("tests/unit/test_deleted.py") == {}
+
+
+@pytest.mark.integration
+def test_changes_include_commits_edits_new_files_and_both_names_of_a_moved_file(tmp_path):
+    def git(*arguments):
+        identity = ["-c", "user.name=Test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false"]
+        subprocess.run(["git", *identity, *arguments], cwd=tmp_path, check=True, capture_output=True)
+
+    for name in ("edited", "moved", "unchanged", ".gitignore"):
+        (tmp_path / name).write_text(f"{name}\nignored\n" if name != ".gitignore" else "ignored\n")
+    git("init")
+    git("add", ".")
+    git("commit", "-m", "First")
+    git("mv", "moved", "renamed")
+    git("commit", "-m", "Second")
+    for name in ("edited", "new pagé", "ignored"):
+        (tmp_path / name).write_text("changed")
+    assert changes.changed_paths("HEAD", tmp_path) == ["edited", "new pagé"]
+    assert changes.changed_paths("HEAD~1", tmp_path) == ["edited", "moved", "new pagé", "renamed"]
+    with pytest.raises(changes.UnknownChanges, match="no-such-branch"):
+        changes.changed_paths("no-such-branch", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "revision", "options"),
+    [
+        (["--changed"], "HEAD", []),
+        (["--changed", "-x"], "HEAD", ["-x"]),
+        (["-x", "--changed", "main", "-v"], "main", ["-x", "-v"]),
+        (["--changed=HEAD~2"], "HEAD~2", []),
+    ],
+)
+def test_the_runner_prints_its_reasons_and_passes_other_options_on(
+    monkeypatch, capsys, arguments, revision, options
+):
+    runs = []
+    monkeypatch.setattr(changes, "changed_paths", {revision: ["tests/test_changes.py"]}.get)
+    monkeypatch.setattr(_test, "_run_tiers", lambda *run: runs.append(run) or 1)
+    assert _test.main(arguments) == 1
+    assert runs == [(plan("tests/test_changes.py"), options)]
+    assert "Changed: tests/test_changes.py\n  a test file: its own tests\n" in capsys.readouterr().out
+
+
+def test_an_unknown_revision_is_an_error_and_no_change_is_not(monkeypatch, capsys):
+    def fail(revision):
+        raise changes.UnknownChanges("no such revision")
+
+    monkeypatch.setattr(changes, "changed_paths", fail)
+    assert _test.main(["--changed", "typo"]) == _test.USAGE_ERROR
+    monkeypatch.setattr(changes, "changed_paths", lambda revision: [])
+    assert _test.main(["--changed"]) == _test.PASSED
+    assert "Nothing has changed since HEAD" in capsys.readouterr().out
