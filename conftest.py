@@ -78,9 +78,17 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: (-_allowed_s(item), _shares(item)))
 
 
-def pytest_collection_finish() -> None:
-    """Exclude the collected tests and modules from garbage collection, because they live until the end."""
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector away from the collected tests and modules, because they live until the end."""
+    from consilium.runtime.garbage_collection import tune_garbage_collector
+
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        tune_garbage_collector()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

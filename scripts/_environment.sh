@@ -14,32 +14,7 @@ CONSILIUM_ROOT="$(cd -P "$(dirname "${BASH_SOURCE[0]}")/.." && pwd -P)"
 export CONSILIUM_ROOT
 unset PYTHONHOME PYTHONPATH
 
-# Whether $1 runs and is a Python that can build the environment. Free-threaded ones cannot: most packages have no wheels
-# for them.
-_python_fits() {
-  "$1" -I -c 'import sys, sysconfig
-sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14) or bool(sysconfig.get_config_var("Py_GIL_DISABLED")))
-' >/dev/null 2>&1 && "$1" -I -c 'import ensurepip, ssl, venv' >/dev/null 2>&1
-}
-
-# List the candidate interpreters, the user's choice first. A pyenv shim may refer to a version that is not selected, so
-# each candidate is tested before it is used.
-_python_candidates() {
-  if [ -n "${CONSILIUM_PYTHON:-}" ]; then
-    echo "$CONSILIUM_PYTHON"
-    return
-  fi
-  type -aP python3 python3.14 python3.13 python3.12 python3.11 python 2>/dev/null
-  local candidate
-  for candidate in \
-    "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.1[1-4].*/bin/python \
-    "${HOME:-}"/.local/share/uv/python/cpython-3.1[1-4].*/bin/python3 \
-    /opt/homebrew/bin/python3.1[1-4] /usr/local/bin/python3.1[1-4] /usr/bin/python3.1[1-4]; do
-    if [ -x "$candidate" ]; then
-      echo "$candidate"
-    fi
-  done
-}
+. "$CONSILIUM_ROOT/scripts/_pythons.sh"
 
 _find_python() {
   local candidate

@@ -8,9 +8,8 @@ import pytest
 
 from consilium.ledger import compiled
 
-needs_compiled = pytest.mark.skipif(
-    compiled.loops is None, reason="the compiled path is not installed: scripts/compiled builds it"
-)
+needs_compiled = pytest.mark.usefixtures("compiled_extension")
+"""Marks a test that compares the extension with Python. The default tier runs without the extension."""
 
 
 @contextmanager

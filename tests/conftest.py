@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.ledger import compiled
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
 
 PROJECT = Path(__file__).resolve().parent.parent
@@ -29,6 +30,13 @@ def test_data() -> Path:
     if not folder.is_dir():
         pytest.skip(f"no test data at {folder}: set CONSILIUM_TEST_DATA to the folder that holds it")
     return folder
+
+
+@pytest.fixture(scope="session")
+def compiled_extension() -> None:
+    """Skip the test if the Rust extension is not built."""
+    if compiled.loops is None:
+        pytest.skip("the compiled path is not installed: scripts/compiled builds it")
 
 
 @pytest.fixture

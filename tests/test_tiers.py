@@ -82,6 +82,10 @@ def test_every_test_file_is_collected_and_the_default_tier_covers_every_package(
     files = {name for name in tracked if re.search(r"def test_", (PROJECT / name).read_text("utf-8"))}
     assert files - {name for _, name in found} == set()
 
+    for tier, name in found:
+        if tier in ("safety", "soak"):
+            assert f"mark.{tier}" in (PROJECT / name).read_text("utf-8"), f"the {tier} tier ignores {name}"
+
     folders = {folder.name for tier, name in found if tier == "default" for folder in Path(name).parents}
     packages = [
         *PROJECT.glob("src/consilium/*/__init__.py"),
@@ -184,7 +188,9 @@ def test_data(): pytest.skip("no test data: set CONSILIUM_TEST_DATA")
 def test_capability(): pytest.skip("this machine has no IPv6")
 """
     )
-    assert "4 skipped" in run_pytest(folder).stdout
+    output = run_pytest(folder).stdout
+    assert "4 skipped" in output
+    assert "(CONSILIUM_TEST_DATA):\n  test_sample.py: 1\n" in output
     assert "1 failed, 2 skipped, 1 error" in run_pytest(folder, "--strict-skips").stdout
     sample("pytest.importorskip('not_installed_anywhere')", "test_module.py")
     assert run_pytest(folder, "--strict-skips", "test_module.py").returncode == pytest.ExitCode.INTERRUPTED

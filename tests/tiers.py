@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import random
 import re
+from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 DEFAULT, INTEGRATION, SAFETY, SOAK = TIERS = ("default", "integration", "safety", "soak")
 TIER_OF_MARKER = {"smoke": DEFAULT, "integration": INTEGRATION, "safety": SAFETY, "soak": SOAK}
 INTEGRATION_FIXTURES = {
+    "compiled_extension",
     "consilium_cluster",
     "browsers",
     "browser_program",
@@ -22,7 +25,7 @@ INTEGRATION_FIXTURES = {
     "java_command",
     "node_tools",
 }
-"""A test that uses a cluster, a browser, Node.js, Java or third-party data is an integration test without a marker."""
+"""A test that uses one of these fixtures is an integration test without a marker."""
 PERMITTED_SKIP = re.compile(r"CONSILIUM_TEST_DATA|^(Skipped: )?(this (machine|system|Python)|only root) ")
 """The reasons that `--strict-skips` accepts: third-party data is absent, or the machine lacks a capability."""
 SEED = pytest.StashKey[int | None]()
@@ -75,6 +78,14 @@ def pytest_configure_node(node) -> None:
     node.workerinput["random_seed"] = node.config.stash[SEED]
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import thousands of tests to find the few of the safety or soak tier, which need a marker."""
+    tier = config.getoption("tier")
+    if tier in (SAFETY, SOAK) and collection_path.match("test_*.py"):
+        return f"mark.{tier}" not in collection_path.read_text("utf-8") or None
+    return None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
     """Select and shuffle after the other plugins have added their markers."""
@@ -89,6 +100,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_terminal_summary(config: pytest.Config, terminalreporter) -> None:
+    skipped = terminalreporter.stats.get("skipped", ())
+    without_data = Counter(
+        report.fspath for report in skipped if "CONSILIUM_TEST_DATA" in str(report.longrepr)
+    )
+    if without_data:
+        terminalreporter.write_line("These tests lack their third-party data (CONSILIUM_TEST_DATA):")
+        for file, count in sorted(without_data.items()):
+            terminalreporter.write_line(f"  {file}: {count}")
     if config.stash[SEED] is not None:
         terminalreporter.write_line(
             f"The order was random. Replay it with --random-seed={config.stash[SEED]}."

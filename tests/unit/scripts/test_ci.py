@@ -13,20 +13,20 @@ from tests.suites import PROJECT
 
 pytestmark = pytest.mark.integration
 
-STEPS = [
-    ".ci/install-tools",
-    "scripts/setup",
-    "scripts/compiled",
-    "scripts/demo --json",
-    "../shared/released/check",
-    "scripts/check",
-    "scripts/site",
-    "scripts/test --strict-skips",
-    "scripts/test --integration --strict-skips",
-    "scripts/test --safety --strict-skips",
-]
-SIMULTANEOUS = slice(4, 7)
-"""The steps that may run in any order."""
+STEPS = sorted(
+    [
+        ".ci/install-tools",
+        "scripts/setup",
+        "scripts/compiled",
+        "scripts/demo --json",
+        "../shared/released/check",
+        "scripts/check",
+        "scripts/site",
+        "scripts/test --strict-skips",
+        "scripts/test --integration --strict-skips",
+        "scripts/test --safety --strict-skips",
+    ]
+)
 PROGRAMS = sorted({step.split()[0] for step in STEPS})
 TOOLS = [
     "bcftools",
@@ -63,6 +63,7 @@ def checkout(tmp_path: Path) -> Path:
     root = tmp_path / "checkout"
     (root / ".ci").mkdir(parents=True)
     shutil.copy(PROJECT / ".ci" / "run", root / ".ci")
+    write_script(root / "scripts/_pythons.sh", "_installed_pythons() { echo 3.11.2 /old; echo 3.14.0 /new; }")
     for program in PROGRAMS:
         write_script(root / program, 'echo "$0" "$@" >>log')
     return root
@@ -70,16 +71,16 @@ def checkout(tmp_path: Path) -> Path:
 
 def run_ci(checkout: Path) -> tuple[subprocess.CompletedProcess[str], list[str]]:
     environment = {**os.environ, "CONSILIUM_PYTHON": "python3", "XDG_CACHE_HOME": "cache"}
+    environment.pop("CONSILIUM_TEST_DATA", None)
     done = subprocess.run([BASH, ".ci/run"], cwd=checkout, env=environment, capture_output=True, text=True)
     log = (checkout / "log").read_text().replace(" cache/consilium", "").splitlines()
-    log[SIMULTANEOUS] = sorted(log[SIMULTANEOUS])
-    return done, log
+    return done, sorted(log)
 
 
 def test_every_step_runs(checkout: Path) -> None:
     done, log = run_ci(checkout)
     assert (done.returncode, log) == (0, STEPS)
-    assert "everything passed" in done.stdout
+    assert "everything that ran passed" in done.stdout
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
@@ -88,12 +89,28 @@ def test_a_failed_step_fails_the_run_and_stops_no_other_step(checkout: Path, pro
     done, log = run_ci(checkout)
     assert (done.returncode, log) == (1, STEPS)
     assert program in done.stderr
-    assert "everything passed" not in done.stdout
+    assert "everything that ran passed" not in done.stdout
 
 
 def test_a_missing_release_check_fails_the_run(checkout: Path) -> None:
     (checkout / "../shared/released/check").unlink()
     assert run_ci(checkout)[0].returncode == 1
+
+
+def test_without_the_shared_folder_the_other_steps_run_and_the_missing_ones_are_named(checkout: Path) -> None:
+    shutil.rmtree(checkout / "../shared")
+    process, log = run_ci(checkout)
+    assert (process.returncode, log) == (0, [step for step in STEPS if "shared" not in step])
+    missing = process.stdout.partition("not run, because their data is missing:")[2]
+    assert "../shared/released/check" in missing
+    assert "CONSILIUM_TEST_DATA" in missing
+
+
+def test_the_default_tier_runs_on_the_oldest_python_before_the_extension_is_built(checkout: Path) -> None:
+    write_script(checkout / "scripts/test", 'echo "$1 ${CONSILIUM_PYTHON:-usual}" >>log')
+    run_ci(checkout)
+    log = (checkout / "log").read_text().splitlines()
+    assert log.index("--strict-skips /old") < log.index("scripts/compiled") < log.index("--integration usual")
 
 
 def test_the_project_has_the_programs_of_the_steps() -> None:

@@ -20,7 +20,7 @@ def test_everything_names_the_same_pythons() -> None:
     assert project["requires-python"] == f">=3.{MINORS[0]},<3.{MINORS[-1] + 1}"
     named = [line for line in project["classifiers"] if line.startswith("Programming Language :: Python ::")]
     assert named == [f"Programming Language :: Python :: 3.{minor}" for minor in MINORS]
-    finder = (PROJECT / "scripts" / "_environment.sh").read_text(encoding="utf-8")
+    finder = (PROJECT / "scripts" / "_pythons.sh").read_text(encoding="utf-8")
     assert f"{_environment.OLDEST} <= sys.version_info[:2] <= {_environment.NEWEST}" in finder
     locker = (PROJECT / "scripts" / "lock").read_text(encoding="utf-8")
     assert f"for version in {' '.join(f'3.{minor}' for minor in MINORS)}; do" in locker

@@ -9,7 +9,7 @@ import pytest
 from consilium.contracts.registry import SHARED
 from consilium.ledger import codec, execution
 from consilium.ledger.state import Overlay
-from tests.compiled_path import in_python
+from tests.compiled_path import in_python, needs_compiled
 from tests.unit.contracts.records.anchoring_history import history
 
 RELEASED = {
@@ -42,6 +42,7 @@ def test_released_rules_give_the_released_receipts_state_and_events(version):
     assert digest(outcomes(version)) == RELEASED[version]
 
 
+@needs_compiled
 def test_the_outcome_is_the_same_in_python_and_without_memoisation(monkeypatch):
     found = outcomes(max(SHARED))
     with in_python():

@@ -13,7 +13,7 @@ DATA = (
     Path(os.environ.get("CONSILIUM_TEST_DATA", Path(__file__).resolve().parents[6] / "shared/data"))
     / "genomics"
 )
-needs_data = pytest.mark.skipif(not DATA.is_dir(), reason=f"the genomes with known answers are not in {DATA}")
+needs_data = pytest.mark.skipif(not DATA.is_dir(), reason="CONSILIUM_TEST_DATA has no folder `genomics`")
 
 REPEAT_PANEL = {
     "regions.bed": "chr1\t900\t1400\tGENE\n",
