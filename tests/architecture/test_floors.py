@@ -99,8 +99,10 @@ def small_house(tmp_path: Path) -> Path:
         (folder / "__init__.py").touch()
     for name in ("charts", "connector", "mllp", "rest", "search", "writes"):
         (tmp_path / "consilium" / "gateway" / f"{name}.py").touch()
-    for name in ("consensus", "mempool", "peers", "recovery", "sync"):
-        (tmp_path / "consilium" / "node" / f"{name}.py").touch()
+    for name in (*CONTRACTS["kernel"]["source_modules"], *CONTRACTS["kernel"]["forbidden_modules"]):
+        folder = tmp_path.joinpath(*name.removesuffix(".*").split("."))
+        folder.mkdir(exist_ok=True)
+        (folder / "__init__.py").touch()
     for name in ("alpha", "beta"):
         folder = tmp_path / "consilium" / "applications" / name
         folder.mkdir()
