@@ -37,7 +37,7 @@ def install_scaffold(folder, name):
     """Write the files that installing the wheel of a new application would write."""
     package = f"consilium_{name}"
     (folder / package).mkdir(parents=True)
-    for module in ("__init__", "cli", "client", "contract", "manifest", "store"):
+    for module in ("__init__", "cli", "client", "contract", "database", "manifest"):
         template = Template((TEMPLATES / f"{module}.py.tmpl").read_text("utf-8"))
         (folder / package / f"{module}.py").write_text(template.substitute(name=name, package=package))
     metadata = folder / f"{package}-1.dist-info"

@@ -10,7 +10,7 @@ from consilium.appkit import errors  # noqa: F401 (declares the package's error 
 from consilium.runtime.lazy_exports import lazy_exports
 
 if TYPE_CHECKING:
-    from consilium.appkit import demo_actors, plugins, sensitive_terms, staff_actions
+    from consilium.appkit import demo_actors, hooks, plugins, sensitive_terms, staff_actions
     from consilium.appkit.active_items import Standing, standing as active_items_of
     from consilium.appkit.cli import (
         completion,
@@ -252,6 +252,7 @@ __all__ = [
     "format_local_time",
     "group",
     "hexadecimal",
+    "hooks",
     "idempotency_table",
     "identifier",
     "identity_id",

@@ -1,25 +1,82 @@
-"""Hooks through which applications combine their operations in one transaction without importing each other.
+"""Typed hooks, through which applications call each other without importing each other.
 
-An application implements a hook as a function with the hook's name, in the module that its manifest names as
-`hooks`. A caller finds it with `plugins.offered`, and combines both operations with `client.transactions.atomic`.
+    @hooks.FREE_SLOTS.implement                      # In the provider's hooks.py. Its manifest lists it in `provides`.
+    async def free_slots(session, institution, until_ms, region): ...
+
+    for find_slots in hooks.FREE_SLOTS.providers():  # In the caller. Its manifest lists it in `uses`.
+        slots = await find_slots(session, institution, until_ms, region)
+
+A caller combines a hook's operation with its own through `client.transactions.atomic`. Manifests import this module at
+every start-up, so it imports the types in its signatures only for type checkers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
-from datetime import date
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from consilium.appkit.cli.nodes import Node
-from consilium.client.operations.identity.carried import Carried
-from consilium.client.session import Session
-from consilium.ledger.crypto import SigningKey
+from consilium.appkit import plugins
+from consilium.ledger.errors import Refused
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
+    from datetime import date
+
+    from consilium.appkit.cli.nodes import Node
     from consilium.appkit.demo_output import Stage
+    from consilium.appkit.tag_policy import TagPolicy
+    from consilium.client.operations.identity.carried import Carried
+    from consilium.client.session import Session
     from consilium.client.wallet import Wallet
     from consilium.database import Database
+    from consilium.ledger.codec import Wire
+    from consilium.ledger.crypto import SigningKey
+
+_Function = TypeVar("_Function", bound=Callable[..., object])
+
+
+class Hook(Generic[_Function]):
+    """A function that some applications provide and others call. The type argument is its signature.
+
+    Attributes:
+        name: The name of the function in a provider's `hooks` module, by which `plugins.offered` also finds it.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.name: Final = name
+
+    def __repr__(self) -> str:
+        return f"Hook({self.name!r})"
+
+    def implement(self, function: _Function) -> _Function:
+        """Decorate a provider, so that a type checker compares it with the hook's signature.
+
+        Raises:
+            ValueError: If the function is not named after the hook, because callers would not find it.
+        """
+        if function.__name__ != self.name:
+            raise ValueError(
+                f"{function.__name__} implements the hook {self.name}, so it must have that name"
+            )
+        return function
+
+    def providers(self) -> Iterator[_Function]:
+        """Yield each installed application's implementation, in the order of the applications' names.
+
+        Raises:
+            Refused: `application.broken` if a provider cannot be loaded.
+        """
+        return plugins.providers(self.name)
+
+    def provider(self) -> _Function:
+        """Return the first implementation.
+
+        Raises:
+            Refused: `application.not_offered` if no installed application provides the hook; `application.broken`.
+        """
+        for function in self.providers():
+            return function
+        raise Refused("application.not_offered", self.name)
 
 
 class Sale(Protocol):
@@ -242,7 +299,7 @@ class Pledge(Protocol):
     That operation relies on the fact `PLEDGED` of `contracts.kernel.payments`.
     """
 
-    def __call__(self, code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Any]:
+    def __call__(self, code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Wire]:
         """Return a relayed operation to submit before `not_after_ms`, ahead of the other operation.
 
         Raises:
@@ -280,7 +337,7 @@ class Earned(NamedTuple):
     link: str
     voucher: bytes
     key: bytes
-    act: Carried[Any]
+    act: Carried[Wire]
 
 
 class MakeEarned(Protocol):
@@ -427,9 +484,7 @@ class StartProgramme(Protocol):
 
 
 class ForeignReaders(Protocol):
-    """Hook `foreign_readers(institution)`: the sessions in which an institution's practitioners read in other
-    networks.
-    """
+    """The sessions in which an institution's practitioners read in other networks."""
 
     async def session(self, network: bytes, practitioner: bytes) -> Session:
         """Return a practitioner's session in the network whose chain id begins with `network`, or raise `Refused`."""
@@ -439,6 +494,13 @@ class ForeignReaders(Protocol):
 
     async def close(self) -> None:
         """Close all connections."""
+
+
+class OpenForeignReaders(Protocol):
+    """Hook `foreign_readers`: let an institution's practitioners read in other networks."""
+
+    def __call__(self, institution: Session) -> ForeignReaders:
+        """Return their sessions, which the caller must close."""
 
 
 class ForeignName(NamedTuple):
@@ -456,3 +518,44 @@ class ForeignNames(Protocol):
         self, session: Session, patient: bytes, parties: Sequence[bytes]
     ) -> dict[bytes, ForeignName]:
         """Return the names of the foreign ones among `parties`. Only the patient's session learns people's names."""
+
+
+class MakeTagPolicy(Protocol):
+    """Hook `tag_policy`: give the node the rules for the providing application's own enrolment tags."""
+
+    def __call__(self) -> TagPolicy:
+        """Return the rules."""
+
+
+BIND: Final = Hook[Bind]("bind")
+BUDGET: Final = Hook[FindBudget]("budget")
+COLLECT: Final = Hook[Collect]("collect")
+CURRENCY: Final = Hook[FindCurrency]("currency")
+CURRENCY_OF_PRICE: Final = Hook[FindPrice]("currency_of_price")
+DEMO_SALE: Final = Hook[DemoSale]("demo_sale")
+DEMO_SLOTS: Final = Hook[DemoSlots]("demo_slots")
+DEMO_VISIT: Final = Hook[DemoVisit]("demo_visit")
+EARNED: Final = Hook[MakeEarned]("earned")
+EARNED_BY: Final = Hook[EarnedBy]("earned_by")
+EARNING_KEY: Final = Hook[EarningKey]("earning_key")
+ESTIMATE: Final = Hook[EstimateShare]("estimate")
+FIND_ESCROW: Final = Hook[FindEscrow]("find_escrow")
+FOREIGN_NAMES: Final = Hook[ForeignNames]("foreign_names")
+FOREIGN_READERS: Final = Hook[OpenForeignReaders]("foreign_readers")
+FREE_SLOTS: Final = Hook[FindSlots]("free_slots")
+FUNDS: Final = Hook[FindFunds]("funds")
+GIFT: Final = Hook[GiveMoney]("gift")
+GIVE_BACK: Final = Hook[GiveBack]("give_back")
+ISSUE: Final = Hook[Issue]("issue")
+ISSUER_OF: Final = Hook[FindIssuer]("issuer_of")
+PACKS: Final = Hook[Packs]("packs")
+PAYMENTS: Final = Hook[Payments]("payments")
+PLEDGE: Final = Hook[Pledge]("pledge")
+PRICES: Final = Hook[Prices]("prices")
+SET_ASIDE: Final = Hook[SetAside]("set_aside")
+START_PROGRAMME: Final = Hook[StartProgramme]("start_programme")
+TAG_POLICY: Final = Hook[MakeTagPolicy]("tag_policy")
+TAKE: Final = Hook[TakeVoucher]("take")
+VOUCHERS: Final = Hook[MakeVouchers]("vouchers")
+WAITING: Final = Hook[Waiting]("waiting")
+WAIVE: Final = Hook[Waive]("waive")

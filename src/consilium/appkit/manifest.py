@@ -7,11 +7,19 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 NAME_PATTERN: Final = re.compile(r"[a-z][a-z0-9_]{0,31}")
 """The names that a network can vote on (`contracts.network.rules.Name`)."""
 NAME_RULE: Final = "use a lowercase letter, followed by at most 31 lowercase letters, digits or underscores"
+
+
+class NamedHook(Protocol):
+    """What a manifest needs of a `hooks.Hook`. That class uses the registry, which in turn imports this module."""
+
+    @property
+    def name(self) -> str:
+        """The name of the function in a provider's `hooks` module."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +58,8 @@ class Application:
         unlinked: The personal data that an erasure cannot find because it names no account, and how long it remains.
             Erasure certificates show this sentence.
         hooks: The module with the functions that other applications may call (`appkit.hooks`).
+        provides: The hooks that the `hooks` module implements. If none is listed, callers search the module by name.
+        uses: The hooks that the application calls.
         staff_actions: The module whose `ACTS` holds the actions that staff perform in the portal.
         patient_calls: The module whose `CALLS` holds the calls that patients make to one institution
             (`appkit.patient_calls`).
@@ -75,6 +85,8 @@ class Application:
     privacy: str | None = None
     unlinked: str | None = None
     hooks: str | None = None
+    provides: tuple[NamedHook, ...] = ()
+    uses: tuple[NamedHook, ...] = ()
     staff_actions: str | None = None
     patient_calls: str | None = None
     routes: str | None = None
@@ -91,6 +103,11 @@ class Application:
             raise ValueError(f"{self.name!r} is not a valid application name: {NAME_RULE}")
         if not self.contracts or not isinstance(self.contracts, tuple):
             raise ValueError('`contracts` must be a tuple of module names, such as ("contract",)')
+        for declared in (self.provides, self.uses):
+            if not isinstance(declared, tuple) or not all(hasattr(hook, "name") for hook in declared):
+                raise ValueError("`provides` and `uses` must be tuples of hooks, such as (hooks.PAYMENTS,)")
+        if self.provides and not self.hooks:
+            raise ValueError('`provides` needs the module that implements them, such as hooks="hooks"')
         for store in self.stores:
             if store.personal and not (store.schema and self.privacy):
                 raise ValueError(

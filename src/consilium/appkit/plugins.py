@@ -189,15 +189,34 @@ def demos() -> tuple[str, ...]:
     return tuple(name for name, plugin in installed().items() if plugin.manifest.demo)
 
 
+def providers(hook: str) -> Iterator[Any]:
+    """Yield the implementations that `hooks.Hook.providers` returns, and import only the modules that may have one.
+
+    A manifest of an earlier release has no `provides`, so its `hooks` module is searched for the name.
+    """
+    for plugin in installed().values():
+        module, provided = plugin.manifest.hooks, plugin.manifest.provides
+        if module is None:
+            continue
+        if any(declared.name == hook for declared in provided):
+            yield plugin.attribute(module, hook)
+        elif not provided and (function := getattr(plugin.module(module), hook, None)):
+            yield function
+
+
 def all_offered(hook: str) -> Iterator[Any]:
-    """Yield each application's implementation of a hook that `appkit.hooks` describes."""
+    """Yield each application's function with this name. New code calls `hooks.Hook.providers`, which is typed."""
     for plugin in installed().values():
         if plugin.manifest.hooks and (found := getattr(plugin.module(plugin.manifest.hooks), hook, None)):
             yield found
 
 
 def offered(what: str) -> Any:
-    """Return the first implementation of the hook named `what`. Raises Refused `application.not_offered`."""
+    """Return the first function named `what`. New code calls `hooks.Hook.provider`, which is typed.
+
+    Raises:
+        Refused: `application.not_offered`.
+    """
     for found in all_offered(what):
         return found
     raise Refused("application.not_offered", what)

@@ -22,7 +22,7 @@ from tests.plugin_packages import edit, install_scaffold, site  # noqa: F401
 
 MANIFEST = "consilium_notary/manifest.py"
 CONTRACT = "consilium_notary/contract.py"
-STORE = "consilium_notary/store.py"
+STORE = "consilium_notary/database.py"
 
 
 @pytest.fixture
@@ -46,12 +46,14 @@ def test_every_bundled_application_has_a_manifest_and_an_entry_point():
 
 
 def test_the_bundled_manifests_match_their_folders():
-    parts = {"errors": "errors.py", "hooks": "hooks.py", "staff_actions": "staff.py"}
-    parts |= {"portal": "portal", "demo": "demo.py"}
+    parts = {"errors": ["errors.py"], "hooks": ["hooks.py"], "staff_actions": ["routes/staff.py"]}
+    parts |= {"portal": ["portal"], "demo": ["demo.py", "demo/story.py"], "demo_data": ["demo/data.py"]}
     wrong = []
     for name, plugin in plugins.installed().items():
-        for field, file in parts.items():
-            if (plugin.folder / file).exists() != bool(getattr(plugin.manifest, field)):
+        for field, paths in parts.items():
+            if any((plugin.folder / path).exists() for path in paths) != bool(
+                getattr(plugin.manifest, field)
+            ):
                 wrong.append(f"{name}: {field}")
         files = [path for path in plugin.folder.rglob("*.py") if "tests" not in path.parts[-2:]]
         source = "".join(path.read_text("utf-8") for path in files if path.name != "manifest.py")
@@ -185,12 +187,12 @@ def test_an_erasure_runs_the_erase_hook(notary, database):
     edit(notary / MANIFEST, '    commands="cli",', '    commands="cli",\n    privacy="privacy",')
     (notary / "consilium_notary/privacy.py").write_text(
         "from consilium.appkit import PrivacyHooks\n"
-        "from consilium_notary.store import put_note\n"
+        "from consilium_notary.database import put_note\n"
         "PRIVACY = PrivacyHooks(erase=lambda t, patient: put_note(t, patient, 'erased'), export=None, account=None)\n"
     )
     database.erase(bytes(16), plugins.schemas())
     with database.read() as transaction:
-        assert plugins.installed()["notary"].module("store").get_note(transaction, bytes(16)) == "erased"
+        assert plugins.installed()["notary"].module("database").get_note(transaction, bytes(16)) == "erased"
 
 
 def test_the_released_name_for_hooks_still_works():

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits
+from consilium.appkit import Budget, Currency, Earned, Funds, Priced, Waits, hooks
 from consilium.applications.accounts import client, contract
 from consilium.applications.accounts.client import queries, voucher_holder
 from consilium.applications.accounts.client.queries import OpenPledge
@@ -19,6 +19,7 @@ from consilium.formats import money
 from consilium.ledger.api import Refused
 
 
+@hooks.CURRENCY.implement
 async def currency(session: Session, code: str | None, partner: bytes) -> Currency:
     """Return the currency in which the caller can pay `partner`.
 
@@ -28,6 +29,7 @@ async def currency(session: Session, code: str | None, partner: bytes) -> Curren
     return Currency(found.id, found.digits)
 
 
+@hooks.CURRENCY_OF_PRICE.implement
 async def currency_of_price(session: Session, code: str | None) -> Currency:
     """Return the currency in which the caller would be paid: one that it holds, or else the only one with this code.
 
@@ -43,17 +45,20 @@ async def currency_of_price(session: Session, code: str | None) -> Currency:
     return Currency(found.id, found.digits)
 
 
+@hooks.PRICES.implement
 async def prices(session: Session) -> dict[bytes, Priced]:
     """Return the code and decimal places of every currency, by currency id."""
     return {one.id: Priced(one.code, one.digits) for one in await client.currencies(session)}
 
 
+@hooks.ISSUER_OF.implement
 async def issuer_of(session: Session, currency: bytes) -> bytes | None:
     """Return the institution that backs a currency."""
     known = await session.state(CURRENCIES, currency)
     return known.issuer if known else None
 
 
+@hooks.GIFT.implement
 async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
     """Issue a voucher in the caller's own currency and return its code.
 
@@ -68,22 +73,26 @@ async def gift(session: Session, code: str, amount: str, until_ms: int) -> str:
     return made.code
 
 
+@hooks.PAYMENTS.implement
 async def payments(session: Session, currency: bytes, parts: Sequence[tuple[bytes, int, bytes]]) -> None:
     """Pay each (receiver, minor units, payment reference) in one transfer."""
     await client.transfer(session, currency, [Part(*one) for one in parts])
 
 
+@hooks.ISSUE.implement
 async def issue(session: Session, code: str, limit: int) -> Currency:
     """Open a currency that the caller backs, with a limit in minor units."""
     await client.open(session, code, limit)
     return await currency(session, code, session.identity)
 
 
+@hooks.TAKE.implement
 async def take(session: Session, code: str) -> None:
     """Redeem the full available value of a voucher for the caller. Raises Refused `accounts.bad_code`."""
     await client.take(session, voucher.read(code))
 
 
+@hooks.FUNDS.implement
 async def funds(session: Session, code: str) -> Funds | None:
     """Return a voucher's unpledged value, or None if it has no hold. Raises Refused `accounts.bad_code`."""
     found = await queries.hold(session, voucher.read(code).hold)
@@ -94,6 +103,7 @@ async def funds(session: Session, code: str) -> Funds | None:
     return Funds(Currency(currency.id, currency.digits), currency.code, there, found.held.until_ms)
 
 
+@hooks.PLEDGE.implement
 def pledge(code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carried[Pledge]:
     """Sign a pledge of part of a voucher, which an attestation by the receiver unlocks.
 
@@ -105,6 +115,7 @@ def pledge(code: str, chain_id: bytes, waits: Waits, not_after_ms: int) -> Carri
     )
 
 
+@hooks.COLLECT.implement
 async def collect(
     session: Session, subject: bytes, *, is_seen: bool = True, programme: bytes | None = None
 ) -> bool:
@@ -120,6 +131,7 @@ async def collect(
     return found is not None
 
 
+@hooks.WAIVE.implement
 async def waive(session: Session, subject: bytes) -> bool:
     """Waive the money that is pledged to the caller for `subject`. Return whether there was any."""
     found = await _waiting(session, subject)
@@ -136,6 +148,7 @@ async def _waiting(session: Session, subject: bytes, programme: bytes | None = N
     return next((one for one in await client.pledged(session, subject) if one.to == to), None)
 
 
+@hooks.SET_ASIDE.implement
 async def set_aside(session: Session, currency: bytes, waits: Waits, maker: bytes) -> None:
     """Hold the caller's money until `maker` makes the awaited attestation."""
     if waits.fact.endswith(INSTALMENT_SUFFIX) and await contract_version(session, "accounts") < 2:
@@ -160,6 +173,7 @@ class _Escrow(NamedTuple):
         await client.release(session, self.hold)
 
 
+@hooks.FIND_ESCROW.implement
 async def find_escrow(session: Session, payer: bytes, currency: bytes, waits: Waits) -> _Escrow | None:
     """Return the largest hold with these terms from the payer or one of its programmes."""
     terms = (currency, waits.to, Awaited(waits.fact, waits.to, waits.subject), waits.until_ms)
@@ -173,11 +187,13 @@ async def find_escrow(session: Session, payer: bytes, currency: bytes, waits: Wa
     return max(found, default=None)
 
 
+@hooks.WAITING.implement
 async def waiting(session: Session, subject: bytes) -> int:
     """Return the total that is held for `subject`, including expired holds."""
     return sum(one.held.amount for one in await queries.holds(session, subject))
 
 
+@hooks.GIVE_BACK.implement
 async def give_back(session: Session, *subjects: bytes) -> int:
     """Refund the holds for these subjects and return their total. Before expiry, only the receiver can do this."""
     found = [one for subject in subjects for one in await queries.holds(session, subject)]
@@ -186,6 +202,7 @@ async def give_back(session: Session, *subjects: bytes) -> int:
     return sum(one.held.amount for one in found)
 
 
+@hooks.VOUCHERS.implement
 async def vouchers(
     session: Session,
     currency: bytes,
@@ -203,12 +220,14 @@ async def vouchers(
     return codes
 
 
+@hooks.START_PROGRAMME.implement
 async def start_programme(session: Session, name: str, until_ms: int) -> None:
     """Start or extend a programme. A later end stays, because money that is still owed may depend on it."""
     known = await session.state(contract.PROGRAMMES, contract.programme_of(session.identity, name))
     await client.start(session, name, max(until_ms, known.until_ms if known else 0))
 
 
+@hooks.EARNED.implement
 def earned(
     secret: bytes, chain_id: bytes, programme: bytes, currency: bytes, amount: int, not_after_ms: int
 ) -> Earned:
@@ -218,6 +237,7 @@ def earned(
     return Earned(new.code, new.link, new.hold, new.signing.public, signed)
 
 
+@hooks.BIND.implement
 async def bind(
     session: Session, name: str, until_ms: int, fact: str, places: Sequence[bytes], lifetime_ms: int
 ) -> None:
@@ -225,6 +245,7 @@ async def bind(
     await client.bind(session, name, until_ms, fact=fact, places=places, lifetime_ms=lifetime_ms)
 
 
+@hooks.BUDGET.implement
 async def budget(session: Session, programme: bytes, currency: bytes) -> Budget | None:
     """Return a restricted programme's remaining balance and the institutions that accept its vouchers."""
     known, bound, issued = await asyncio.gather(

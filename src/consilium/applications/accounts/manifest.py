@@ -1,6 +1,6 @@
 """The manifest of the accounts application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="accounts",
@@ -19,5 +19,28 @@ APPLICATION = Application(
     privacy="privacy",
     unlinked="Payment notes that were written without `--patient`.",
     hooks="hooks",
+    provides=(
+        hooks.BIND,
+        hooks.BUDGET,
+        hooks.COLLECT,
+        hooks.CURRENCY,
+        hooks.CURRENCY_OF_PRICE,
+        hooks.EARNED,
+        hooks.FIND_ESCROW,
+        hooks.FUNDS,
+        hooks.GIFT,
+        hooks.GIVE_BACK,
+        hooks.ISSUE,
+        hooks.ISSUER_OF,
+        hooks.PAYMENTS,
+        hooks.PLEDGE,
+        hooks.PRICES,
+        hooks.SET_ASIDE,
+        hooks.START_PROGRAMME,
+        hooks.TAKE,
+        hooks.VOUCHERS,
+        hooks.WAITING,
+        hooks.WAIVE,
+    ),
     demo="demo",
 )

@@ -29,10 +29,11 @@ from consilium.appkit import (
     when,
 )
 from consilium.applications.agreements import client
+from consilium.applications.agreements.client import inputs
 from consilium.applications.agreements.contract import template as checks
 from consilium.applications.agreements.contract.model import BAD_MOVE
 from consilium.applications.agreements.formats import source
-from consilium.applications.agreements.model import analysis, inputs, sentences
+from consilium.applications.agreements.model import analysis, sentences
 from consilium.applications.agreements.workflows import details, simulation
 from consilium.client import Session, read_given
 from consilium.formats import as_utf8

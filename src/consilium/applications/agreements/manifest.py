@@ -1,6 +1,6 @@
 """The manifest of the agreements application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, hooks
 
 APPLICATION = Application(
     name="agreements",
@@ -9,6 +9,15 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
+    uses=(
+        hooks.CURRENCY_OF_PRICE,
+        hooks.FIND_ESCROW,
+        hooks.ISSUE,
+        hooks.ISSUER_OF,
+        hooks.PAYMENTS,
+        hooks.PRICES,
+        hooks.SET_ASIDE,
+    ),
     routes="routes",
     portal="portal",
     demo="demo.story",

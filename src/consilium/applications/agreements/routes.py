@@ -10,12 +10,13 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Struct
 
-from consilium.appkit import Context, Request, Role, Route, Routes, plugins
+from consilium.appkit import Context, Request, Role, Route, Routes, hooks
 from consilium.applications.agreements import client
+from consilium.applications.agreements.client import inputs
 from consilium.applications.agreements.contract import model
 from consilium.applications.agreements.contract.template import Template
 from consilium.applications.agreements.formats import source
-from consilium.applications.agreements.model import analysis, inputs, sentences
+from consilium.applications.agreements.model import analysis, sentences
 from consilium.applications.agreements.workflows import details
 from consilium.client import institutions_of
 from consilium.ledger.api import codec
@@ -93,7 +94,7 @@ async def show(context: Context, request: Request) -> details.Details:
 
 async def proposal_options(context: Context, request: Request) -> Options:
     files = await asyncio.to_thread(lambda: [source.read(name) for name in source.BUNDLED])
-    prices = await plugins.offered("prices")(context.session)
+    prices = await hooks.PRICES.provider()(context.session)
     institutions = [one.hex() for one in await institutions_of(context.session.rpc)]
     codes = sorted({one.code for one in prices.values()})
     return Options({one.template.title: one.file.text for one in files}, institutions, codes)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from datetime import date
 
-from consilium.appkit import Estimate
+from consilium.appkit import Estimate, hooks
 from consilium.applications.claims.model.plan_terms import Plan
 from consilium.applications.claims.workflows.published_plans import Plans
 from consilium.client import Session
 
 
+@hooks.ESTIMATE.implement
 async def estimate(
     session: Session, plan: bytes, day: date, code: str, price: int, currency: str
 ) -> Estimate | None:

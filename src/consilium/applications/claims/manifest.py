@@ -1,6 +1,6 @@
 """The manifest of the claims application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="claims",
@@ -13,6 +13,8 @@ APPLICATION = Application(
         Store("claims.sqlite", "Member cards, claim documents and adjudications.", schema="database.schema"),
     ),
     hooks="hooks",
+    provides=(hooks.ESTIMATE,),
+    uses=(hooks.CURRENCY, hooks.PAYMENTS),
     routes="routes",
     converter="formats.converter",
     privacy="privacy",

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from consilium.appkit import Stage
+from consilium.appkit import Stage, hooks
 
 
+@hooks.DEMO_SALE.implement
 async def demo_sale(stage: Stage) -> str:
     """Narrate a sale, and return the first patient's voucher code."""
     from consilium.applications.datasets.demo import story as demo

@@ -1,6 +1,6 @@
 """The manifest of the datasets application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="datasets",
@@ -15,6 +15,19 @@ APPLICATION = Application(
     privacy="workflows.calls",
     patient_calls="workflows.calls",
     hooks="hooks",
+    provides=(hooks.DEMO_SALE,),
+    uses=(
+        hooks.COLLECT,
+        hooks.CURRENCY_OF_PRICE,
+        hooks.FUNDS,
+        hooks.GIVE_BACK,
+        hooks.ISSUE,
+        hooks.PAYMENTS,
+        hooks.PRICES,
+        hooks.SET_ASIDE,
+        hooks.START_PROGRAMME,
+        hooks.VOUCHERS,
+    ),
     routes="routes.declaration",
     portal="portal",
     demo="demo.story",

@@ -1,6 +1,6 @@
 """The manifest of the directory application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, hooks
 
 APPLICATION = Application(
     name="directory",
@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli",
     errors="errors",
+    uses=(hooks.DEMO_SALE, hooks.DEMO_SLOTS, hooks.DEMO_VISIT, hooks.ESTIMATE, hooks.FREE_SLOTS, hooks.TAKE),
     routes="routes",
     portal="portal",
     demo="demo.story",

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
-from consilium.appkit import ForeignName, lazy_module
+from consilium.appkit import ForeignName, hooks, lazy_module
 from consilium.applications.federation.contract import links
 from consilium.client import CertifiedState, Session, in_parts
 from consilium.contracts.api import foreign
@@ -20,11 +20,13 @@ else:
     readers = lazy_module("consilium.applications.federation.workflows.readers")
 
 
+@hooks.FOREIGN_READERS.implement
 def foreign_readers(institution: Session) -> readers.Readers:
     """Return the sessions of an institution's practitioners in other networks."""
     return readers.Readers(institution)
 
 
+@hooks.FOREIGN_NAMES.implement
 async def foreign_names(
     session: Session, patient: bytes, parties: Sequence[bytes]
 ) -> dict[bytes, ForeignName]:

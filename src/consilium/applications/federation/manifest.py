@@ -1,6 +1,6 @@
 """The manifest of the federation application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, hooks
 
 APPLICATION = Application(
     name="federation",
@@ -10,6 +10,7 @@ APPLICATION = Application(
     commands="cli",
     errors="errors",
     hooks="hooks",
+    provides=(hooks.FOREIGN_NAMES, hooks.FOREIGN_READERS),
     node_job="workflows.follower",
     portal="portal",
     demo="demo",

@@ -1,6 +1,6 @@
 """The manifest of the prescription application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="prescription",
@@ -9,6 +9,7 @@ APPLICATION = Application(
     client="client",
     commands="cli.commands",
     errors="errors",
+    uses=(hooks.PACKS,),
     stores=(Store("slips", "The prescription tokens that the institution holds.", schema="database.schema"),),
     privacy="privacy",
     unlinked="Prescriptions that were issued without the patient's account.",

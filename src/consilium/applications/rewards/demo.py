@@ -7,7 +7,7 @@ from typing import Final
 
 from nacl.utils import random
 
-from consilium.appkit import PATIENT, Issue, Payments, Stage, TakeVoucher, demo_actors, plugins
+from consilium.appkit import PATIENT, Stage, demo_actors, hooks
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.cli.output import written
 from consilium.applications.rewards.client import Places
@@ -62,7 +62,7 @@ async def tell(stage: Stage) -> None:
     await stage.refused(client.earn(home, other, codes.attendance_key(first)), *EXPECTED_ERRORS)
 
     teller.heading("The voucher is valid only at approved places")
-    take: TakeVoucher = plugins.offered("take")
+    take = hooks.TAKE.provider()
     teller.tell(f"She shows the voucher at {INSTITUTIONS[BANK]}:")
     await stage.refused(take(bank, reward.code), *EXPECTED_ERRORS)
     await take(pharmacy, reward.code)
@@ -76,8 +76,8 @@ async def tell(stage: Stage) -> None:
 async def _fund(sessions: Sequence[Session]) -> None:
     """Issue dollars from the bank, open the programme and pay in its budget."""
     fund, clinic, pharmacy, bank = sessions
-    issue: Issue = plugins.offered("issue")
-    pay: Payments = plugins.offered("payments")
+    issue = hooks.ISSUE.provider()
+    pay = hooks.PAYMENTS.provider()
     dollars = await issue(bank, "USD", LIMIT)
     rules = contract.Open(
         name=NAME,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consilium.appkit import TagPolicy
+from consilium.appkit import TagPolicy, hooks
 from consilium.applications.rewards.contract import MARKS, MEMBERS, PROGRAMMES, member_of
 from consilium.contracts.api import ID_BYTES
 from consilium.ledger.api import StateReader
@@ -39,6 +39,7 @@ class ProgrammeTags:
         return rules is not None and rules.until_ms <= now_ms
 
 
+@hooks.TAG_POLICY.implement
 def tag_policy() -> TagPolicy:
     """Return the rules for the enrolment tags of reward programmes."""
     return ProgrammeTags()

@@ -1,6 +1,6 @@
 """The manifest of the rewards application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="rewards",
@@ -15,6 +15,19 @@ APPLICATION = Application(
         ),
     ),
     hooks="hooks",
+    provides=(hooks.TAG_POLICY,),
+    uses=(
+        hooks.BIND,
+        hooks.BUDGET,
+        hooks.CURRENCY,
+        hooks.EARNED,
+        hooks.EARNED_BY,
+        hooks.EARNING_KEY,
+        hooks.FUNDS,
+        hooks.ISSUE,
+        hooks.PAYMENTS,
+        hooks.TAKE,
+    ),
     portal="portal",
     demo="demo",
 )

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from consilium.appkit import Node
+from consilium.appkit import Node, hooks
 from consilium.applications.supply.cli import context, selling
 from consilium.applications.supply.database.store import InventoryDatabase
 from consilium.applications.supply.workflows import typed_events
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from consilium.database import Database
 
 
+@hooks.PACKS.implement
 @asynccontextmanager
 async def packs(
     session: Session, chosen: Node | Database, codes: Sequence[str]

@@ -1,6 +1,6 @@
 """The manifest of the supply application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="supply",
@@ -19,6 +19,7 @@ APPLICATION = Application(
     ),
     converter="formats.converter",
     hooks="hooks",
+    provides=(hooks.PACKS,),
     routes="routes",
     portal="portal",
     demo_data="demo.data",

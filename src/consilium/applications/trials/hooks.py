@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consilium.appkit import TagPolicy
+from consilium.appkit import TagPolicy, hooks
 from consilium.applications.trials.contract.participants import PARTICIPANTS, TAGS
 from consilium.applications.trials.contract.trial import SITES, TRIALS, progress_of
 from consilium.ledger.api import StateReader
@@ -45,6 +45,7 @@ class TrialTags:
         ).locked_ms is not None
 
 
+@hooks.TAG_POLICY.implement
 def tag_policy() -> TagPolicy:
     """Return the rules for the enrolment tags of trials."""
     return TrialTags()

@@ -1,6 +1,6 @@
 """The manifest of the trials application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="trials",
@@ -14,6 +14,7 @@ APPLICATION = Application(
     unlinked="The names of participants whom their site has not linked to an account, and for 90 days the contact "
     "details that volunteers did not deposit. Entries always stay in the audit trail under the trial's pseudonym.",
     hooks="hooks",
+    provides=(hooks.TAG_POLICY,),
     portal="portal",
     public_events=("trials.invited",),
     routes="routes.declaration",

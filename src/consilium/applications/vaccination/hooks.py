@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from consilium.appkit import hooks
 from consilium.applications.vaccination import contract
 from consilium.applications.vaccination.model import certificate
 from consilium.client import named_file, read_given
 from consilium.ledger.api import SigningKey
 
 
+@hooks.EARNED_BY.implement
 def earned_by() -> tuple[str, ...]:
     """Return the names of the facts that can be rewarded."""
     return (contract.GIVEN.name,)
 
 
+@hooks.EARNING_KEY.implement
 def earning_key(text: str) -> SigningKey | None:
     """Return the key for claiming a reward from a certificate file, or None if `text` does not name one.
 

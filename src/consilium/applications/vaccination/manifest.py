@@ -1,6 +1,6 @@
 """The manifest of the vaccination application."""
 
-from consilium.appkit import Application, Store
+from consilium.appkit import Application, Store, hooks
 
 APPLICATION = Application(
     name="vaccination",
@@ -17,6 +17,7 @@ APPLICATION = Application(
     "remain so that a card can still be revoked.",
     routes="routes",
     hooks="hooks",
+    provides=(hooks.EARNED_BY, hooks.EARNING_KEY),
     portal="portal",
     demo="demo.story",
     demo_data="demo.data",

@@ -6,7 +6,7 @@ import re
 from functools import partial
 from typing import Final
 
-from consilium.appkit import PATIENT, FreeSlot
+from consilium.appkit import PATIENT, FreeSlot, hooks
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.client import queries
 from consilium.applications.visit.model import booking_token
@@ -18,11 +18,13 @@ _SLIP: Final = re.compile(rf"(?:^|[#/=])\s*{booking_token.WORD}[^#/=.]*$", re.IG
 """Matches a booking code only in the last part of a link, because file and host names may also contain the word."""
 
 
+@hooks.EARNED_BY.implement
 def earned_by() -> tuple[str, ...]:
     """Return the names of the facts that can be rewarded."""
     return (contract.ATTENDED.name,)
 
 
+@hooks.EARNING_KEY.implement
 def earning_key(text: str) -> SigningKey | None:
     """Return the key for claiming a reward from a booking code, or None if `text` is something else.
 
@@ -32,6 +34,7 @@ def earning_key(text: str) -> SigningKey | None:
     return booking_token.read(text).signing if _SLIP.search(text) and named_file(text) is None else None
 
 
+@hooks.FREE_SLOTS.implement
 async def free_slots(session: Session, institution: bytes, until_ms: int, region: str) -> list[FreeSlot]:
     """Return the slots that the ledger would let a patient in `region` book."""
     if await session.state(contract.FORMS, institution) is None:
@@ -50,6 +53,7 @@ def _may_treat(offer: contract.Offered, region: str, time_ms: int, state: StateR
     return problem is None and (not region or contract.may_see(state, offer.practitioner, region, time_ms))
 
 
+@hooks.DEMO_SLOTS.implement
 async def demo_slots(clinic: Session, issuer: Session, clinician: Wallet, region: str) -> None:
     """Offer six slots, after publishing a consent form if the clinic has none."""
     now_ms = await clinic.tip_ms()
@@ -63,6 +67,7 @@ async def demo_slots(clinic: Session, issuer: Session, clinician: Wallet, region
     await client.offer(clinic, clinician, licence, start_ms, minutes=30, places=6)
 
 
+@hooks.DEMO_VISIT.implement
 async def demo_visit(
     patient: Session, clinic: Session, clinician: Wallet, slot: FreeSlot, region: str
 ) -> None:

@@ -1,6 +1,6 @@
 """The manifest of the visit application."""
 
-from consilium.appkit import Application
+from consilium.appkit import Application, hooks
 
 APPLICATION = Application(
     name="visit",
@@ -11,6 +11,16 @@ APPLICATION = Application(
     errors="errors",
     unlinked="The details of a booking that was made without the account's wallet, until 30 days after the visit.",
     hooks="hooks",
+    provides=(hooks.DEMO_SLOTS, hooks.DEMO_VISIT, hooks.EARNED_BY, hooks.EARNING_KEY, hooks.FREE_SLOTS),
+    uses=(
+        hooks.COLLECT,
+        hooks.CURRENCY_OF_PRICE,
+        hooks.FUNDS,
+        hooks.GIFT,
+        hooks.PLEDGE,
+        hooks.PRICES,
+        hooks.WAIVE,
+    ),
     staff_actions="routes.staff",
     routes="routes",
     portal="portal",

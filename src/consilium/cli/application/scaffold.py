@@ -24,8 +24,8 @@ FILES: Final = (
     "src/$package/cli.py",
     "src/$package/client.py",
     "src/$package/contract.py",
+    "src/$package/database.py",
     "src/$package/manifest.py",
-    "src/$package/store.py",
     "tests/test_application.py",
 )
 """The files of a new package. Each has a template with the same file name and the suffix `.tmpl`."""

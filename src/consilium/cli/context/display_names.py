@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consilium.appkit import plugins
+from consilium.appkit import hooks
 from consilium.appkit.cli import naming
 from consilium.client.address_book import YOU
 from consilium.client.operations.charts import guests
@@ -20,7 +20,7 @@ from consilium.runtime.display_names import KnownName
 async def load_display_names(session: Session, patient: bytes, people: Iterable[bytes]) -> None:
     """Load the names of people who accessed a patient's records, as far as the session's identity may see them."""
     called, people = naming.current(), list(people)
-    for foreign_names in plugins.all_offered("foreign_names"):
+    for foreign_names in hooks.FOREIGN_NAMES.providers():
         called.know(
             KnownName(who, one.person or "Someone", one.institution, at=one.institution, network=one.network)
             for who, one in (await foreign_names(session, patient, people)).items()

@@ -12,8 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Final
 
-from consilium.appkit import plugins
-from consilium.appkit.hooks import ForeignReaders
+from consilium.appkit.hooks import FOREIGN_READERS, ForeignReaders
 from consilium.client.operations.charts.scope import scope_of
 from consilium.client.session import Session
 from consilium.gateway.charts.records import ChartReader, ReadChart
@@ -64,7 +63,7 @@ class ForeignCharts:
             raise Refused("gateway.denied")
         try:
             if self._readers is None:
-                create = await asyncio.to_thread(plugins.offered, "foreign_readers")
+                create = await asyncio.to_thread(FOREIGN_READERS.provider)
                 self._readers = self._readers or create(self._institution)
             async with asyncio.timeout(TIMEOUT_S):
                 yield (

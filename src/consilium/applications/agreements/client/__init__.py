@@ -14,8 +14,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import plugins
+from consilium.appkit import hooks
 from consilium.applications.agreements import contract
+from consilium.applications.agreements.client import inputs
 from consilium.applications.agreements.client.queries import (
     agreement as agreement,
     agreements as agreements,
@@ -26,7 +27,6 @@ from consilium.applications.agreements.contract import model
 from consilium.applications.agreements.contract.template import Template
 from consilium.applications.agreements.errors import NO_ESCROW
 from consilium.applications.agreements.formats import source
-from consilium.applications.agreements.model import inputs
 from consilium.client import (
     CertifiedState,
     Committed,
@@ -129,7 +129,7 @@ async def sign(session: Session, identifier: bytes, *, keep: Keep | None = None)
     for escrow in (await agreement(session, identifier)).escrows:
         key = (PLEDGED.code, escrow.payer, escrow.funding)
         if escrow.payer == session.identity and await session.state(FACTS, *key) is None:
-            set_aside = plugins.offered("set_aside")
+            set_aside = hooks.SET_ASIDE.provider()
             holds.append(
                 partial(set_aside, currency=escrow.currency, waits=waits_of(escrow), maker=escrow.payee)
             )

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal
 
-from consilium.appkit import FindEscrow, HeldEscrow, Waits, plugins
+from consilium.appkit import HeldEscrow, Waits, hooks
 from consilium.applications.agreements import contract
 from consilium.applications.agreements.contract import Escrow, machine
 from consilium.applications.agreements.contract.model import (
@@ -126,7 +126,7 @@ async def payments(session: Session, view: View) -> list[PaymentView]:
     for payment, escrow, recorded in zip(
         view.template.payments, view.escrows, view.stored.earned, strict=True
     ):
-        find: FindEscrow = plugins.offered("find_escrow")
+        find = hooks.FIND_ESCROW.provider()
         held = await find(session, escrow.payer, escrow.currency, waits_of(escrow))
         status: PaymentStatus = "returned" if escrow.payer in view.current.signed else "unfunded"
         if escrow.earned > recorded or await session.state(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import DemoNetwork, DemoRole, DemoSite, plugins
+from consilium.appkit import DemoNetwork, DemoRole, DemoSite, hooks
 from consilium.applications.agreements import client
 from consilium.applications.agreements.demo.story import BONUS, CODE, signed_bonus
 from consilium.contracts.api import DAY_MS
@@ -40,7 +40,7 @@ ROLES: Final = (
 async def seed(demo: DemoNetwork) -> None:
     """Let the insurer issue the money, agree on a bonus, and offer the hospital a payment for visits."""
     insurer, hospital = demo.session(DemoSite.INSURER), demo.session(DemoSite.HOSPITAL)
-    currency = (await plugins.offered("issue")(insurer, CODE, 100 * BONUS)).id
+    currency = (await hooks.ISSUE.provider()(insurer, CODE, 100 * BONUS)).id
     await signed_bonus(
         {"hospital": hospital, "auditor": demo.session(DemoSite.UNIVERSITY), "insurer": insurer}, currency
     )

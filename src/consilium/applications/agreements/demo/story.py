@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from consilium.appkit import Stage, plugins
+from consilium.appkit import Stage, hooks
 from consilium.applications.agreements import client
 from consilium.applications.agreements.workflows import details
 from consilium.client import Session, new_id
@@ -21,8 +21,8 @@ async def tell(stage: Stage) -> None:
     """Run the demo, printing each step after it has happened."""
     teller = stage.teller
     hospital, auditor, insurer, bank = stage.sessions
-    currency = (await plugins.offered("issue")(bank, CODE, 10 * BONUS)).id
-    await plugins.offered("payments")(bank, currency, [(insurer.identity, 2 * BONUS, new_id())])
+    currency = (await hooks.ISSUE.provider()(bank, CODE, 10 * BONUS)).id
+    await hooks.PAYMENTS.provider()(bank, currency, [(insurer.identity, 2 * BONUS, new_id())])
     parties = {"hospital": hospital, "auditor": auditor, "insurer": insurer}
 
     teller.heading("Three institutions sign an agreement")

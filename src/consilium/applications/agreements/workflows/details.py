@@ -6,7 +6,7 @@ import asyncio
 
 from msgspec import Struct
 
-from consilium.appkit import Priced, plugins
+from consilium.appkit import Priced, hooks
 from consilium.applications.agreements.client import queries
 from consilium.applications.agreements.client.queries import View
 from consilium.applications.agreements.contract import machine
@@ -97,8 +97,8 @@ def summary(view: View, reader: bytes) -> Summary:
 async def details(session: Session, view: View, reader: bytes) -> Details:
     """Return everything that a party needs to decide whether to sign, move or settle."""
     template, head = view.template, summary(view, reader)
-    prices = await plugins.offered("prices")(session) if template.payments else {}
-    currency = prices.get(view.current.currency, Priced("XXX", 0))  # ISO 4217's code for an unknown currency
+    prices = await hooks.PRICES.provider()(session) if template.payments else {}
+    currency = prices.get(view.current.currency or b"", Priced("XXX", 0))  # ISO 4217's unknown currency
     values = dict(zip(template.names, view.current.values, strict=True))
     terms = {name: values.pop(name) for name in template.terms}
     written = {name: str(value) for name, value in terms.items()}
@@ -127,9 +127,12 @@ async def details(session: Session, view: View, reader: bytes) -> Details:
     warnings = [one.reason for one in await asyncio.to_thread(analysis.findings, template, terms)]
     warnings += await _amendment_warnings(session, view)
     wording = sentences.explain(template, written)
-    issuer = await plugins.offered("issuer_of")(session, view.current.currency) if template.payments else None
+    currency_id = view.current.currency if template.payments else None
+    issuer = await hooks.ISSUER_OF.provider()(session, currency_id) if currency_id else None
     can_settle &= head.role is not None
-    return Details(head, values, lines, choices, can_settle, issuer and issuer.hex(), wording, warnings)
+    return Details(
+        head, values, lines, choices, can_settle, issuer.hex() if issuer else None, wording, warnings
+    )
 
 
 async def _amendment_warnings(session: Session, view: View) -> list[str]:

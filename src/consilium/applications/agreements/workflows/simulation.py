@@ -8,12 +8,12 @@ from typing import Annotated, Final
 
 import msgspec
 
+from consilium.applications.agreements.client.inputs import argument_values, initial_values, transition_index
 from consilium.applications.agreements.contract import machine
 from consilium.applications.agreements.contract.model import ProposeAgreement
 from consilium.applications.agreements.contract.template import DAYS_MAX, Name, Template
 from consilium.applications.agreements.errors import BAD_CASES
 from consilium.applications.agreements.formats import source
-from consilium.applications.agreements.model.inputs import argument_values, initial_values, transition_index
 from consilium.client import read_given
 from consilium.contracts.api import DAY_MS
 from consilium.formats import as_utf8

@@ -18,10 +18,10 @@ from consilium.appkit import (
     example,
     group,
     hexadecimal,
+    hooks,
     naming,
     option,
     options,
-    plugins,
     signed,
     variant,
 )
@@ -497,10 +497,10 @@ async def _pay_due(office: ClaimsContext, source: str | None, due: list[AmountDu
 
 async def ledger_account(session: Session, code: str, provider: bytes) -> Account:
     """Return the caller's ledger account through the `currency` and `payments` hooks, whose errors propagate."""
-    found = await plugins.offered("currency")(session, code, provider)
+    found = await hooks.CURRENCY.provider()(session, code, provider)
     if found.digits != money.digits_of(code):
         raise Refused("money.bad_currency", f"{code} has {found.digits} decimal places on the ledger")
-    transfer = plugins.offered("payments")
+    transfer = hooks.PAYMENTS.provider()
 
     async def move(part: Session, moved: Sequence[tuple[bytes, int, bytes]]) -> None:
         await transfer(part, found.id, moved)

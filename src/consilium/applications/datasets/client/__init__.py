@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from consilium.appkit import LazyStore, Waits, plugins
+from consilium.appkit import LazyStore, Waits, hooks
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.client import charts
 from consilium.applications.datasets.client.queries import (
@@ -163,11 +163,11 @@ async def offer(
     if units.startswith("-"):
         raise BAD_OFFER(f"the price is {described.price}")
     if units.strip("0.,"):
-        found = await plugins.offered("currency_of_price")(session, code)
+        found = await hooks.CURRENCY_OF_PRICE.provider()(session, code)
         currency, price = found.id, money.minor_units(units, found.digits)
     share = price * described.share // 100
     if share:
-        await plugins.offered("start_programme")(session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX)
+        await hooks.START_PROGRAMME.provider()(session, PROGRAMME, until_ms + 2 * contract.DELIVER_MS_MAX)
     body = contract.Offer(
         offer=made,
         terms=described.terms,
@@ -305,7 +305,7 @@ async def order(
         for part in contract.parts_of(word.order, known.owner, offer)
     ]
     await _dry_run(session, "datasets.order", body, _state_with_escrow(session, currency, waits))
-    set_aside = plugins.offered("set_aside")
+    set_aside = hooks.SET_ASIDE.provider()
     holds = [partial(set_aside, currency=currency, waits=one, maker=known.owner) for one in waits]
     await as_one(session, *holds, partial(_send_operation, name="datasets.order", body=body))
     return Placed(word.order, await look_order(session, word.order))
@@ -603,9 +603,7 @@ async def earn(
         return Earned(own, 0, ())
     until_ms = await session.tip_ms() + VOUCHER_MS
     until_ms -= until_ms % DAY_MS  # an exact expiry time would link vouchers of the same batch
-    give = partial(
-        plugins.offered("vouchers"), currency=currency, until_ms=until_ms, programme=fund, keep=keep
-    )
+    give = partial(hooks.VOUCHERS.provider(), currency=currency, until_ms=until_ms, programme=fund, keep=keep)
     amounts = [each] * people
     *_, codes = await as_one(session, *acts, partial(give, amounts=amounts[:VOUCHERS_MAX]))
     for start in range(VOUCHERS_MAX, len(amounts), VOUCHERS_MAX):
@@ -676,10 +674,9 @@ async def _collecting(session: Session, identifier: bytes, known: Ordered) -> li
 
 async def _collect(session: Session, subject: bytes, programme: bytes | None) -> None:
     """Collect escrowed money. The preceding operation creates the fact that releases it."""
-    if not await plugins.offered("collect")(session, subject, is_seen=False, programme=programme):
+    if not await hooks.COLLECT.provider()(session, subject, is_seen=False, programme=programme):
         raise contract.NOT_PAID("the order has expired and its money is no longer in escrow")
 
 
 async def _give_back(session: Session, identifier: bytes) -> int:
-    back: int = await plugins.offered("give_back")(session, identifier, contract.people_of(identifier))
-    return back
+    return await hooks.GIVE_BACK.provider()(session, identifier, contract.people_of(identifier))

@@ -8,7 +8,7 @@ from functools import partial
 from random import SystemRandom
 from typing import Final, NamedTuple
 
-from consilium.appkit import LazyStore, plugins
+from consilium.appkit import LazyStore, hooks
 from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.contract import Ordered
 from consilium.applications.datasets.database import store as tables
@@ -82,14 +82,14 @@ async def _fund(session: Session, store: LazyStore, terms: Terms) -> list[Paymen
     """
     funded: list[Payment] = []
     while batch := await store.run(partial(tables.unfunded, limit=terms.batch_max)):
-        found = await in_parts([one.code for one in batch], partial(plugins.offered("funds"), session))
+        found = await in_parts([one.code for one in batch], partial(hooks.FUNDS.provider(), session))
         missing = defaultdict[tuple[str, int], list[Payment]](list)
         for payment, funds in zip(batch, found, strict=True):
             if funds is None:
                 missing[payment.currency, payment.until_ms].append(payment)
         for (currency, until_ms), some in missing.items():
             amounts, codes = [one.units for one in some], [one.code for one in some]
-            await plugins.offered("vouchers")(
+            await hooks.VOUCHERS.provider()(
                 session, bytes.fromhex(currency), amounts, until_ms, terms.programme, lambda _: None, codes
             )
         await store.run(partial(tables.mark_funded, payments=batch), write=True)

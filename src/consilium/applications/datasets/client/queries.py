@@ -6,7 +6,7 @@ import json
 from dataclasses import dataclass
 from functools import partial
 
-from consilium.appkit import Standing, active_items_of as standing, plugins
+from consilium.appkit import Standing, active_items_of as standing, hooks
 from consilium.applications.datasets import contract
 from consilium.applications.datasets.contract import Offer, Offered, Ordered
 from consilium.client import CertifiedState, Session, in_parts, published_documents as documents
@@ -74,7 +74,7 @@ async def written(session: Session, currency: bytes | None, units: int) -> str:
     """Format an amount, such as `120.50 USD`, or return `free` if there is no currency."""
     if currency is None:
         return "free"
-    found = (await plugins.offered("prices")(session))[currency]
+    found = (await hooks.PRICES.provider()(session))[currency]
     return f"{money.written(units, found.digits)} {found.code}"
 
 

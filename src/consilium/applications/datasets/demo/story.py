@@ -6,7 +6,15 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from consilium.appkit import PATIENT, SECOND_PATIENT, LazyStore, Stage, StoreLocation, demo_actors, plugins
+from consilium.appkit import (
+    PATIENT,
+    SECOND_PATIENT,
+    LazyStore,
+    Stage,
+    StoreLocation,
+    demo_actors,
+    hooks,
+)
 from consilium.applications.datasets import client
 from consilium.applications.datasets.client import queries
 from consilium.applications.datasets.client.queries import ListedOffer
@@ -137,8 +145,8 @@ async def _pay(stage: Stage, store: LazyStore, order: bytes, patient: Session) -
 
 
 async def _fund(bank: Session, university: Session) -> None:
-    currency = await plugins.offered("issue")(bank, CODE, 10 * PAID_IN)
-    await plugins.offered("payments")(bank, currency.id, [(university.identity, PAID_IN, new_id())])
+    currency = await hooks.ISSUE.provider()(bank, CODE, 10 * PAID_IN)
+    await hooks.PAYMENTS.provider()(bank, currency.id, [(university.identity, PAID_IN, new_id())])
 
 
 async def _permit(patient: Session, hospital: Session) -> bytes:

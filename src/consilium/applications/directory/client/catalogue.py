@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
-from consilium.appkit import FreeSlot, plugins
+from consilium.appkit import FreeSlot, hooks
 from consilium.applications.directory import contract
 from consilium.applications.directory.formats import listing
 from consilium.applications.directory.formats.listing import Resource, Resources, linked, of_type
@@ -73,7 +73,7 @@ async def _load(session: Session, time_ms: int, entry: tuple[bytes, contract.Lis
     slots: dict[str, list[FreeSlot]] = {}
     for region in sorted({"", *map(listing.region_of, of_type(resources, "Location"))}):
         slots[region] = []
-        for find in plugins.all_offered("free_slots"):
+        for find in hooks.FREE_SLOTS.providers():
             slots[region] += await find(session, institution, time_ms + HORIZON_MS, region)
     practitioners, with_slots = of_type(resources, "Practitioner"), {one.practitioner for one in slots[""]}
 

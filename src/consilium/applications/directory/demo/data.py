@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import DemoNetwork, DemoRole, DemoSite, plugins
+from consilium.appkit import DemoNetwork, DemoRole, DemoSite, hooks
 from consilium.applications.directory import client
 from consilium.applications.directory.demo import sample, story as story
 from consilium.client import published_documents as documents
@@ -22,7 +22,7 @@ async def seed(demo: DemoNetwork) -> None:
         insurer, sample.plan(PLANS["oak-hill-basic"]), "oak-hill-basic", 1, "application/json"
     )
     await demo.wait_for("visit")  # That application sets the hospital's consent form.
-    await plugins.offered("demo_slots")(hospital, insurer, dermatologist, sample.REGION)
+    await hooks.DEMO_SLOTS.provider()(hospital, insurer, dermatologist, sample.REGION)
     await demo.wait_for("claims")
     published = await documents.find(insurer.rpc, insurer.identity)
     plans = {PLANS[one.about.name]: one.digest for one in published if one.about.name in PLANS}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from consilium.appkit import PATIENT, Stage, demo_actors, format_local_time, plugins, utc_now, when
+from consilium.appkit import PATIENT, Stage, demo_actors, format_local_time, hooks, utc_now, when
 from consilium.applications.directory import client
 from consilium.applications.directory.client.catalogue import Schedule
 from consilium.applications.directory.demo import sample
@@ -34,7 +34,7 @@ async def tell(stage: Stage) -> None:
     home = demo_actors.visitor(pharmacy)
     doctor, licence = await licensed_dermatologist(clinic, insurer)
     plan, _ = await documents.publish(insurer, sample.plan(PLAN), "plan.trust-silver", 1, "application/json")
-    await plugins.offered("demo_slots")(clinic, insurer, doctor, sample.REGION)
+    await hooks.DEMO_SLOTS.provider()(clinic, insurer, doctor, sample.REGION)
 
     teller.heading("A hospital lists its services")
     listed = await client.list(
@@ -50,14 +50,16 @@ async def tell(stage: Stage) -> None:
     (found,) = await _search(home, plan)
     if (price := listing.price_of(found.service)) is None:
         raise Refused("demo.failed", "the service has no price")
-    share = await plugins.offered("estimate")(home, plan, utc_now().date(), *price)
+    share = await hooks.ESTIMATE.provider()(home, plan, utc_now().date(), *price)
+    if share is None:
+        raise Refused("demo.failed", "the plan gives no estimate for the service")
     teller.tell(
         f"{PATIENT}, a fictional patient, does not log in. Her device loads all listings, and looks for a "
         f"dermatologist who speaks Turkish and accepts {PLAN}:"
     )
     teller.answer(f"{DERMATOLOGIST}, {format_local_time(found.slots[0].start_ms)}", True)
     teller.answer(f"She pays {money.written(share.high, 2)} of {money.written(price.units, 2)} USD.", True)
-    await plugins.offered("demo_visit")(home, clinic, doctor, found.slots[0], sample.REGION)
+    await hooks.DEMO_VISIT.provider()(home, clinic, doctor, found.slots[0], sample.REGION)
     (later,) = await _search(home, plan)
     teller.tell(
         f"She books that slot and attends. Of {len(found.slots)} slots, {len(later.slots)} remain free."
@@ -70,8 +72,8 @@ async def tell(stage: Stage) -> None:
     )
     teller.answer(f"The same search finds {len(await _search(home, plan))} clinicians.", False)
 
-    voucher = await plugins.offered("demo_sale")(stage)
-    await plugins.offered("take")(pharmacy, voucher)
+    voucher = await hooks.DEMO_SALE.provider()(stage)
+    await hooks.TAKE.provider()(pharmacy, voucher)
     teller.answer(f"She spends her voucher at {INSTITUTIONS[2]}.", True)
 
 

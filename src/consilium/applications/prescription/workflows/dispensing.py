@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Node, Packs, Sale, moment, plugins, wall_ms
+from consilium.appkit import Node, Sale, hooks, moment, wall_ms
 from consilium.applications.prescription import client
 from consilium.applications.prescription.client import SlipStatus, dispense_checks
 from consilium.applications.prescription.client.submission import Keep
@@ -47,7 +47,7 @@ def pack_sale(
     session: Session, chosen: Node | Database, codes: Sequence[str]
 ) -> AbstractAsyncContextManager[Sale]:
     """Look up scanned packs without selling them. Raises Refused `application.not_offered`, `supply.*`."""
-    packs: Packs = plugins.offered("packs")
+    packs = hooks.PACKS.provider()
     return packs(session, chosen, codes)
 
 

@@ -9,7 +9,6 @@ from typing import Annotated, cast
 
 from consilium.appkit import (
     Answer,
-    FindCurrency,
     Keep,
     LazyStore,
     Node,
@@ -23,10 +22,10 @@ from consilium.appkit import (
     duration,
     example,
     group,
+    hooks,
     identity_id,
     option,
     options,
-    plugins,
     reported,
     signed,
     tag_reports,
@@ -160,7 +159,7 @@ async def open_(
     """
     called = await parsers.own_name(session, parsers.programme_name(name))
     parsers.require_known_facts(rewards)
-    find: FindCurrency = plugins.offered("currency")
+    find = hooks.CURRENCY.provider()
     code = parsers.currency_of([year_max, *(one.amount for one in rewards)])
     money = await find(session, code, session.identity)
     rules = contract.Open(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from difflib import get_close_matches
 from pathlib import Path
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, TypeVar
 
 import typer
 
-from consilium.appkit import EarnedBy, EarningKey, Node, find_node, plugins
+from consilium.appkit import Node, find_node, hooks
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.client import queries
 from consilium.applications.rewards.client.queries import ProgrammeDetails
@@ -76,8 +76,8 @@ def require_known_facts(kinds: Sequence[Reward]) -> None:
     """Raise `cli.bad_value` if no application produces one of these facts, which would lock money that cannot be
     earned.
     """
-    offered: Iterator[EarnedBy] = plugins.all_offered("earned_by")
-    known = sorted([contract.KEPT.name, *(fact for facts in offered for fact in facts())])
+    providers = hooks.EARNED_BY.providers()
+    known = sorted([contract.KEPT.name, *(fact for facts in providers for fact in facts())])
     for one in kinds:
         if one.fact not in known:
             told = ", ".join(get_close_matches(one.fact, known, cutoff=0.8) or known)
@@ -179,7 +179,7 @@ def activity_key(text: str) -> SigningKey:
     Raises:
         Refused: `rewards.nothing_to_earn_by` or `rewards.bad_code`.
     """
-    readers: Iterator[EarningKey] = plugins.all_offered("earning_key")
+    readers = hooks.EARNING_KEY.providers()
     for read in readers:
         found = read(text)
         if found is not None:

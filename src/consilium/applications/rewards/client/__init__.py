@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Bind, Earned, MakeEarned, plugins
+from consilium.appkit import Earned, hooks
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.client.queries import (
     ClaimableActivity,
@@ -109,7 +109,7 @@ async def open(session: Session, rules: contract.Open, places: Places | None = N
 
     if places is None:
         return await say(session)
-    bind: Bind = plugins.offered("bind")
+    bind = hooks.BIND.provider()
     fact, at, lifetime_ms = contract.EARNED.name, places.institutions, places.lifetime_ms
     done: Committed
     _, done = await as_one(
@@ -308,7 +308,7 @@ def signed(
         The two signed operations in submission order, and the voucher.
     """
     end_ms = (time_ms // SIGNED_FOR_MS + 2) * SIGNED_FOR_MS
-    make: MakeEarned = plugins.offered("earned")
+    make = hooks.EARNED.provider()
     secret = member.voucher_secret(about_key(thing.public))
     voucher = make(secret, chain_id, programme, currency, seen.kind.amount, end_ms)
     bare = contract.Earn(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from consilium.appkit import Budget, FindBudget, FindFunds, Funds, MakeEarned, plugins
+from consilium.appkit import Budget, Funds, hooks
 from consilium.applications.rewards import contract
 from consilium.applications.rewards.model.codes import Member
 from consilium.client import Session, events_of
@@ -55,7 +55,7 @@ async def programme(session: Session, identifier: bytes) -> ProgrammeDetails | N
     rules = await session.state(contract.PROGRAMMES, identifier)
     if rules is None:
         return None
-    budget: FindBudget = plugins.offered("budget")
+    budget = hooks.BUDGET.provider()
     return ProgrammeDetails(identifier, rules, await budget(session, identifier, rules.currency))
 
 
@@ -93,8 +93,8 @@ async def earned(session: Session, member: Member, thing: bytes | None = None) -
 
     Voucher codes are derived from the member code.
     """
-    make: MakeEarned = plugins.offered("earned")
-    funds: FindFunds = plugins.offered("funds")
+    make = hooks.EARNED.provider()
+    funds = hooks.FUNDS.provider()
     async for item in events_of(session.rpc, (contract.PAID.name,), thing or member.id):
         if member.id not in item.event.subjects:
             continue

@@ -19,11 +19,11 @@ from consilium.appkit import (
     example,
     format_local_time as written,
     group,
+    hooks,
     identifier,
     identity_id,
     option,
     options,
-    plugins,
     plural,
     signed,
     variant,
@@ -334,6 +334,6 @@ async def show(session: Session, report: Report, visit: patient.Whose) -> Answer
             "The patient's booking details are missing. They can resend them with: consilium visit book … "
             "--slip"
         )
-    prices = await plugins.offered("prices")(session)
+    prices = await hooks.PRICES.provider()(session)
     why = (await client.obstacles(session, [found])).get(found.id)
     return output.details(found, letter, prices, await session.tip_ms(), why)

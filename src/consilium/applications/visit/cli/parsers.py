@@ -7,15 +7,14 @@ from pathlib import Path
 from typing import Annotated, Final
 
 from consilium.appkit import (
-    FindPrice,
     Report,
     duration,
+    hooks,
     identifier,
     is_duration,
     local_times,
     open_wallet,
     option,
-    plugins,
     wall_ms,
 )
 from consilium.applications.visit import client, contract
@@ -137,7 +136,7 @@ async def fee(session: Session, text: str, notice_ms: int) -> Fee:
         raise Refused("cli.bad_value", f"{text[:40]!r}: say in which currency, such as {amount[:20]} EUR")
     if notice_ms > contract.NOTICE_MS_MAX:
         raise Refused("cli.bad_value", f"--notice is {contract.NOTICE_MS_MAX // DAY_MS} days at most")
-    find: FindPrice = plugins.offered("currency_of_price")
+    find = hooks.CURRENCY_OF_PRICE.provider()
     currency = await find(session, code)
     units = money.minor_units(amount, currency.digits)
     if units <= 0:

@@ -17,13 +17,13 @@ from consilium.appkit import (
     example,
     format_local_time as written,
     group,
+    hooks,
     identity_id,
     in_utf8,
     naming,
     open_wallet,
     option,
     options,
-    plugins,
     signed,
     unsigned,
     variant,
@@ -113,7 +113,7 @@ async def offers(
         for one in await client.hours(session, clinic, time_ms - DAY_MS, time_ms + days * DAY_MS)
         if time_ms < one.offer.until_ms and who in (None, one.offer.practitioner) and not one.offer.withdrawn
     ]
-    return output.places(found, await plugins.offered("prices")(session), time_ms)
+    return output.places(found, await hooks.PRICES.provider()(session), time_ms)
 
 
 @app.command(

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from consilium.appkit import Waits, plugins
+from consilium.appkit import Waits, hooks
 from consilium.applications.visit import contract
 from consilium.applications.visit.client.queries import (
     DAYS_MAX,
@@ -308,9 +308,11 @@ async def _pledged(
 ) -> Carried[Any]:
     """Sign the operation that holds the fee from a voucher, which precedes the booking. Raises `visit.not_paid`."""
     until_ms = contract.pledged_until_ms(found.begins_ms(place + 1))
-    funds = None if voucher is None else await plugins.offered("funds")(session, voucher)
+    if voucher is None:
+        raise NOT_PAID("")
+    funds = await hooks.FUNDS.provider()(session, voucher)
     if funds is None:
-        raise NOT_PAID("" if voucher is None else "nothing is left of the voucher")
+        raise NOT_PAID("nothing is left of the voucher")
     if funds.currency.id != found.offer.currency:
         raise NOT_PAID(f"the voucher is in {funds.code}, and the fee in another currency")
     if funds.amount < found.offer.fee or funds.until_ms < until_ms:
@@ -320,8 +322,7 @@ async def _pledged(
             f"and the visit takes {fee} {funds.code} until {until_ms} ms"
         )
     waits = Waits(found.offer.clinic, found.offer.fee, contract.OWED.name, own.visit, until_ms)
-    signed: Carried[Any] = plugins.offered("pledge")(voucher, session.chain_id, waits, soon)
-    return signed
+    return hooks.PLEDGE.provider()(voucher, session.chain_id, waits, soon)
 
 
 async def read_letter(session: Session, found: VisitDetails, own: BookingToken | None = None) -> Letter:
@@ -627,8 +628,8 @@ async def _release_escrow(session: Session, found: VisitDetails) -> bool:
     if found.offer is None or not found.offer.fee:
         return False
     if found.visit.state == "cancelled":
-        return bool(await plugins.offered("waive")(session, found.id))
-    return found.visit.settled and bool(await plugins.offered("collect")(session, found.id))
+        return await hooks.WAIVE.provider()(session, found.id)
+    return found.visit.settled and await hooks.COLLECT.provider()(session, found.id)
 
 
 # --- internal ---------------------------------------------------------------------------------------------------------
@@ -650,11 +651,11 @@ async def _in_time(session: Session) -> Session:
 
 def _collecting(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
     """Return a call that collects the fee with the fact that the preceding operation creates."""
-    return lambda part: plugins.offered("collect")(part, visit, is_seen=False)
+    return lambda part: hooks.COLLECT.provider()(part, visit, is_seen=False)
 
 
 def _waiving(visit: bytes) -> Callable[[Session], Awaitable[Any]]:
-    return lambda part: plugins.offered("waive")(part, visit)
+    return lambda part: hooks.WAIVE.provider()(part, visit)
 
 
 def _signed(

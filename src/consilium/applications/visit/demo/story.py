@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from consilium.appkit import DOCTOR, PATIENT, Stage, demo_actors, format_local_time as written, plugins
+from consilium.appkit import DOCTOR, PATIENT, Stage, demo_actors, format_local_time as written, hooks
 from consilium.applications.visit import client, contract
 from consilium.applications.visit.cli import parsers
 from consilium.applications.visit.client import BookingToken, Letter, ListedOffer, derive_session_key
@@ -37,7 +37,7 @@ async def tell(stage: Stage) -> None:
     doctor = await _licensed(hill, board)
     form, _ = await documents.publish(hill, FORM, "consent.to-video", 1, "text/plain")
     await client.form(hill, form)
-    voucher = await plugins.offered("gift")(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
+    voucher = await hooks.GIFT.provider()(board, "EUR", GIFT, hill.clock_ms + 90 * DAY_MS)
 
     teller.heading("A clinician offers appointments")
     begins_ms = hill.clock_ms + AHEAD_MS
@@ -102,5 +102,6 @@ async def _offer(stage: Stage, clinic: Session, doctor: Doctor, begins_ms: int) 
 
 
 async def _left(stage: Stage, home: Session, voucher: str, what: str) -> None:
-    funds: Any = await plugins.offered("funds")(home, voucher)
-    stage.teller.answer(f"{what} Her voucher has {funds.amount // 100}.{funds.amount % 100:02} EUR.", True)
+    funds = await hooks.FUNDS.provider()(home, voucher)
+    cents = funds.amount if funds else 0
+    stage.teller.answer(f"{what} Her voucher has {cents // 100}.{cents % 100:02} EUR.", True)

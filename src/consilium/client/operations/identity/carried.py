@@ -37,16 +37,17 @@ UNSIGNED: Final = CarriedAct(None, 0, bytes(64))
 """The placeholder for a body's `act` field before it is signed."""
 
 _W = TypeVar("_W", bound=codec.Wire)
+_Body_co = TypeVar("_Body_co", bound=codec.Wire, covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Carried(Generic[_W]):
+class Carried(Generic[_Body_co]):
     """A relayed operation for one network, whose body includes the signature of the one-time `key`."""
 
     chain_id: bytes
     operation: str
     key: bytes
-    body: _W
+    body: _Body_co
 
     @property
     def act(self) -> CarriedAct:

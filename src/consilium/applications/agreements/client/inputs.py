@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from consilium.appkit import plugins
+from consilium.appkit import hooks
 from consilium.applications.agreements.contract.model import BAD_MOVE, BAD_PROPOSAL
 from consilium.applications.agreements.contract.template import Template, Transition
 from consilium.client import Session
@@ -54,7 +54,7 @@ async def typed_terms(
     session: Session, template: Template, typed: Mapping[str, str], code: str | None
 ) -> tuple[dict[str, int], bytes | None]:
     """Parse terms, with amounts such as `5000.00` in the currency `code`. Return them and the currency's id."""
-    currency = await plugins.offered("currency_of_price")(session, code) if template.payments else None
+    currency = await hooks.CURRENCY_OF_PRICE.provider()(session, code) if template.payments else None
     amounts = [one.amount for one in template.payments]
     terms = {
         name: money.minor_units(text, currency.digits)
