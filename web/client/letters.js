@@ -5,12 +5,11 @@ import { fromBase64, toBase64 } from "./base64.js";
 import { openSealed } from "./boxes.js";
 import { tagged } from "./hash.js";
 import { Refused, require } from "./refused.js";
-import { pause } from "./rpc.js";
+import { retryWhileBehind } from "./retry.ts";
 import { sodium } from "./sodium.js";
 
 const NOTHING = new Uint8Array(0);
 const LOOKS = 5;
-const LOOK_PAUSE_MS = 500;
 
 /**
  * Who signs: a wallet speaks for its identity, and a key of the thing's own for itself.
@@ -37,22 +36,16 @@ export async function leave(session, thing, sealed, who = session.wallet) {
  * @returns {Promise<Uint8Array>}
  */
 export async function fetchLetter(session, who, thing, digest, answer = NOTHING) {
-  for (let look = 1; ; look++) {
+  return retryWhileBehind(LOOKS, async () => {
     const reply = sodium.crypto_box_keypair();
     const request = await signed(session, who, "letters.fetch", thing, digest, join(reply.publicKey, answer));
     if (answer.length) request.answer = toHex(answer);
-    try {
-      const { sealed, tries_left: triesLeft } = await session.rpc.call("letters.fetch", { request, reply_to: toHex(reply.publicKey) });
-      if (sealed === null) throw new Refused(triesLeft ? "letters.wrong_answer" : "letters.locked", "", { triesLeft });
-      const letter = openSealed(reply, fromBase64(sealed));
-      require(letterDigest(letter) === digest, "letters.damaged", digest);
-      return letter;
-    } catch (error) {
-      // A busy node lacks the newest block for a moment.
-      if (!(error instanceof Refused) || error.code !== "custodian.stale" || look === LOOKS) throw error;
-    }
-    await pause(LOOK_PAUSE_MS);
-  }
+    const { sealed, tries_left: triesLeft } = await session.rpc.call("letters.fetch", { request, reply_to: toHex(reply.publicKey) });
+    if (sealed === null) throw new Refused(triesLeft ? "letters.wrong_answer" : "letters.locked", "", { triesLeft });
+    const letter = openSealed(reply, fromBase64(sealed));
+    require(letterDigest(letter) === digest, "letters.damaged", digest);
+    return letter;
+  });
 }
 
 /** @returns {Promise<Record<string, any>>} */

@@ -9,6 +9,7 @@ import { tagged } from "./hash.js";
 import { nodesElsewhere } from "./institutions.js";
 import { part } from "./pieces.js";
 import { Refused, require } from "./refused.js";
+import { retryWhileBehind } from "./retry.ts";
 import { pause } from "./rpc.js";
 import { BEGINNING_BYTES, anchoring, contextDigest, envelopeDigest, headOf, headerOf, recordKey, streamBinding } from "./sealing.js";
 import { sodium } from "./sodium.js";
@@ -22,7 +23,7 @@ const PAUSE_MS = 500;
 const RESHARED_MS = 10_000;
 const RESHARING_CODES = /^(sealing\.|custodian\.(no_|not_ours|incomplete)|vault\.unknown)/;
 const BEHIND_ATTEMPTS = 3;
-const BEHIND_CODES = ["custodian.no_decision", "custodian.stale"];
+const BYSTANDER_CODES = ["custodian.not_ours", "custodian.disabled"];
 const PAGES_MAX = 4096;
 /** A longer envelope is read with `stream`. */
 const WHOLE_BYTES_MAX = 4 * 1024 * 1024;
@@ -106,25 +107,30 @@ async function fetchOnce(session, asked, progress) {
   return { opened: all.filter((one) => !one.refusal), withheld: [...all.filter((one) => one.refusal), ...denied] };
 }
 
-// All answers so far, each time that another came. A list is no answer, but more to wait for. Throws the first refusal where
-// nobody answers.
+// All answers so far, each time that another came. A list is no answer, but more to wait for. If nobody answers, it throws the
+// first refusal, preferring one from a node that keeps the records.
 async function* asTheyCome(asking) {
-  const [answers, left] = [[], new Set()];
-  let problem;
+  const [answers, refusals, left] = [[], [], new Set()];
   const wait = (one) => {
-    const settled = one.then((answer) => ({ settled, answer }), (refusal) => ({ settled, refusal }));
+    const settled = one.then((answer) => {
+      // This cannot wait for the loop below, which stands still while the caller is busy and never resumes once it has enough.
+      // A request that failed in the meantime would be an unhandled rejection, on which Node.js ends the process.
+      if (!Array.isArray(answer)) return { settled, answer };
+      answer.forEach(wait);
+      return { settled };
+    }, (refusal) => ({ settled, refusal }));
     left.add(settled);
   };
   asking.forEach(wait);
   while (left.size) {
     const { settled, answer, refusal } = await Promise.race(left);
     left.delete(settled);
-    problem ??= refusal;
-    if (Array.isArray(answer)) answer.forEach(wait);
-    else if (answer) answers.push(answer);
-    if (answer && !Array.isArray(answer)) yield answers;
+    if (refusal) refusals.push(refusal);
+    if (!answer) continue;
+    answers.push(answer);
+    yield answers;
   }
-  if (!answers.length) throw problem;
+  if (!answers.length) throw refusals.find(({ code }) => !BYSTANDER_CODES.includes(code)) ?? refusals[0];
 }
 
 // The records' custodians that are not among the session's nodes.
@@ -211,7 +217,7 @@ async function* piecesOfRecord({ begun, first, nodes, asked, record, signature }
 
 // A custodian's part of the key, and the first bytes of the envelope.
 async function beginning(node, asked, record, signature) {
-  const { sealed, pieces } = await part(node, asked, record, signature, 0, BEGINNING_BYTES);
+  const { sealed, pieces } = await retryWhileBehind(BEHIND_ATTEMPTS, () => part(node, asked, record, signature, 0, BEGINNING_BYTES));
   const [found] = partialsOf(sealed, asked.transaction, asked.pair);
   require(found?.record === record, "sealing.wrong_request", "a custodian names another record");
   const come = [];
@@ -227,8 +233,8 @@ async function released(node, { transaction, pair, from = 0, to = Infinity }, si
   const answer = { envelopes: new Map(), partials: new Map(), withheld: new Map() };
   let start = from;
   for (let pages = 0; pages < PAGES_MAX; pages++) {
-    const page = await releasedPage(node, { transaction, operation: 0, signature, start,
-      envelope_bytes_max: WHOLE_BYTES_MAX });
+    const params = { transaction, operation: 0, signature, start, envelope_bytes_max: WHOLE_BYTES_MAX };
+    const page = await retryWhileBehind(BEHIND_ATTEMPTS, () => node.call("custodian.release", params));
     for (const { record, partial } of partialsOf(fromBase64(page.sealed_partials), transaction, pair)) {
       answer.partials.set(record, partial);
     }
@@ -328,16 +334,4 @@ function begin({ context, commitments, anchor }, beginning, partials) {
       anchored.finish();
     },
   };
-}
-
-// A custodian rejects a release while the network replaces a failed primary, so the reader asks it again.
-async function releasedPage(node, params) {
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await node.call("custodian.release", params);
-    } catch (error) {
-      if (attempt === BEHIND_ATTEMPTS || !BEHIND_CODES.includes(error.code)) throw error;
-    }
-    await pause(PAUSE_MS);
-  }
 }

@@ -1,0 +1,111 @@
+// Reads a golden record or a letter from scripted custodians, without a network and without real delays.
+// It reads the scenario from standard input, and prints the outcome, the number of requests, and every unhandled rejection.
+import { readFileSync } from "node:fs";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { toBase64 } from "../../web/client/base64.js";
+import { sealTo } from "../../web/client/boxes.js";
+import { decode, encode } from "../../web/client/codec.js";
+import { fetchLetter, letterDigest } from "../../web/client/letters.js";
+import { read, stream } from "../../web/client/reading.js";
+import { Refused } from "../../web/client/refused.js";
+import { envelopeDigest } from "../../web/client/sealing.js";
+import { loadSodium, sodium } from "../../web/client/sodium.js";
+import { fromHex, join, toHex } from "../../web/msgpack.js";
+
+const TRANSACTION = "11".repeat(32);
+const CUSTODIANS = ["a1", "a2", "a3"].map((byte) => byte.repeat(16));
+
+await loadSodium();
+const { golden, commitments, reader, refusals, thirdIsDown } = JSON.parse(readFileSync(0, "utf8"));
+const { chain_id: chainId, record, compartment, epoch, author } = decode("Context", fromHex(golden.context));
+const [envelope, payload] = [fromHex(golden.envelope), fromHex(golden.payload)];
+const [requests, unhandled] = [[0, 0], []];
+const [authorCheck, relayFailure] = [Promise.withResolvers(), Promise.withResolvers()];
+let replyKey;
+
+process.on("unhandledRejection", (error) => unhandled.push(error.code));
+globalThis.setTimeout = (callback) => setImmediate(callback);
+
+// Counts a request, and throws the custodian's next scripted refusal if it has one left.
+function admit(index) {
+  const code = refusals[index][requests[index]++];
+  if (code) throw new Refused(code);
+}
+
+function sealedPartial(index) {
+  const partials = [{ record, partial: decode("Partial", fromHex(golden.partials[index])) }];
+  return sealTo(replyKey, encode("Release", { version: 1, request: TRANSACTION, partials }));
+}
+
+const nodes = [0, 1].map((index) => ({
+  urls: [`${index}/rpc`],
+  async call(method) {
+    if (method === "node.status") {
+      // The reader finds the third custodian only while it is busy with the answers of the other two.
+      if (thirdIsDown) await authorCheck.promise;
+      return { institution: CUSTODIANS[index] };
+    }
+    admit(index);
+    return { sealed_partials: toBase64(sealedPartial(index)), envelopes: [toBase64(envelope)] };
+  },
+}));
+
+globalThis.fetch = async (url) => {
+  const index = Number.parseInt(url);
+  try {
+    admit(index);
+  } catch ({ code }) {
+    return Response.json({ error: { code } }, { status: 403 });
+  }
+  return new Response(envelope, { status: 206, headers: { "Consilium-Partial": toHex(sealedPartial(index)) } });
+};
+
+const methods = {
+  "node.status": () => ({}),
+  "institutions.ask"() {
+    relayFailure.resolve();
+    throw new Refused("institutions.unreached");
+  },
+  "letters.fetch"({ reply_to: replyTo }) {
+    admit(0);
+    return { sealed: toBase64(sealTo(fromHex(replyTo), payload)) };
+  },
+};
+
+const states = {
+  record: () => ({ compartment, epoch, author, also: [], anchor: golden.anchor, envelope: envelopeDigest(envelope) }),
+  epoch: () => ({ commitments, custodians: CUSTODIANS.slice(0, thirdIsDown ? 3 : 2) }),
+  identity: () => ({ encryption_key: toHex(sodium.crypto_box_keypair().publicKey) }),
+  sharing: () => null,
+  async key() {
+    authorCheck.resolve();
+    if (thirdIsDown) await relayFailure.promise;
+    await nextTurn(); // Node.js reports unhandled rejections between turns of the event loop.
+    return { identity: author };
+  },
+};
+
+const session = {
+  chainId,
+  wallet: { identity: author, signingKey: "22".repeat(32), sign: () => new Uint8Array(64) },
+  rpc: { each: nodes, call: async (method, params) => methods[method](params) },
+  state: async (name) => states[name](),
+  async act(_name, { ephemeral }) {
+    replyKey = fromHex(ephemeral);
+    return { id: TRANSACTION, results: [{ verdicts: [{ allow: true, records: [record], compartment, also: [] }] }] };
+  },
+};
+
+const readers = {
+  async read() {
+    const { opened, withheld } = (await read(session, [record]).next()).value;
+    if (withheld.length) throw withheld[0].refusal;
+    return opened[0].payload;
+  },
+  stream: async () => join(...(await Array.fromAsync((await stream(session, record)).pieces))),
+  letter: () => fetchLetter(session, session.wallet, "33", letterDigest(payload)),
+};
+
+const outcome = await readers[reader]().then(toHex, (error) => error.code ?? error.stack);
+await nextTurn();
+console.log(JSON.stringify({ outcome, requests, unhandled }));
