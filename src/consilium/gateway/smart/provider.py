@@ -210,6 +210,7 @@ class OpenIdProvider:
 
     async def _completed(self, claims: Mapping[str, Any], tokens: Mapping[str, Any]) -> Mapping[str, Any]:
         """Add the user's claim and name from UserInfo if the ID token lacks them, as is usual in the code flow."""
+        self._require_verified(claims)
         url = (await self._about()).get("userinfo_endpoint")
         missing = [one for one in (self._claim, "name") if not claims.get(one)]
         if not missing or not isinstance(url, str):
@@ -220,9 +221,13 @@ class OpenIdProvider:
             if self._claim in missing:
                 raise
             return claims  # A login does not need the name.
-        if self._claim in missing and found.get(f"{self._claim}_verified") is False:
-            raise Refused("smart.login_failed", f"the provider has not verified the claim {self._claim}")
+        self._require_verified(found)
         return {**claims, **{one: found.get(one) for one in missing}}
+
+    def _require_verified(self, claims: Mapping[str, Any]) -> None:
+        """Refuse a claim that the provider marks as unverified. Amazon Cognito sends the mark as a string."""
+        if str(claims.get(f"{self._claim}_verified")).lower() == "false":
+            raise Refused("smart.login_failed", f"the provider has not verified the claim {self._claim}")
 
     async def _user_info(self, url: str, access_token: str, subject: str) -> dict[str, Any]:
         if not is_safe(url):

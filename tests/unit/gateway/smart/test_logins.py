@@ -291,6 +291,7 @@ async def test_user_info_must_describe_the_same_user_with_a_verified_claim(datab
             ({"sub": "mallory"}, "another user"),
             ({"email": None}, "the claim email"),
             ({"email_verified": False}, "not verified"),
+            ({"email_verified": "false"}, "not verified"),
         ):
             north.provider.user_info = valid | changed
             found = await north.authorize()
@@ -299,6 +300,17 @@ async def test_user_info_must_describe_the_same_user_with_a_verified_claim(datab
         north.provider.user_info = valid
         tokens = await north.login()
         assert (await north.smart.askers.known(tokens["access_token"])).grant.subject == valid["email"]
+
+
+async def test_an_id_token_with_an_unverified_address_is_refused(database) -> None:
+    async with hospital(database, person_claim="email") as north:
+        for is_verified in (False, "false"):
+            north.provider.claims = {"email": "grace@north.example", "email_verified": is_verified}
+            assert "not verified" in (await north.authorize()).error_description
+        for more in ({}, {"email_verified": True}, {"email_verified": "true"}):
+            north.provider.claims = {"email": "grace@north.example", **more}
+            north.provider.user_info = {"sub": "grace"}
+            assert "access_token" in await north.login()
 
 
 async def test_the_provider_decides_when_the_user_last_authenticated(north) -> None:
