@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from importlib import resources
@@ -168,20 +168,12 @@ def identify(fact: Fact) -> Identified:
     """Identify a medication or an allergen."""
     known, concept = vocabulary(), fact.concept
     found = {one for code in concept.codes for one in known.entries.get(code, ())}
-    is_complete, unknown = bool(found), set[str]()
     atc = [code.code for code in concept.codes if code.system == ATC]
-    for name in concept.names:
-        parts = [_read_part(part) for part in name_parts(name)]
-        named = {one for part in parts for one in part.entries}
-        found |= named
-        unknown.update(part.unknown_name for part in parts if part.unknown_name)
-        is_complete |= len(name) <= TEXT_CHARS_MAX and bool(named) and all(one.is_explained for one in parts)
-    # An unknown ATC code does not say what a product contains: it may be a combination, or a topical form.
-    if fact.ingredients:
-        has_atc = any(len(code) == _ATC_SUBSTANCE_CHARS for code in atc)
-        is_complete = all(
-            (has_atc and _is_comparable(one)) or identify(Fact(one)).is_complete for one in fact.ingredients
-        )
+    names = {name: [_read_part(part) for part in name_parts(name)] for name in concept.names}
+    parts = [part for name in names.values() for part in name]
+    found.update(*(part.entries for part in parts))
+    unknown = {part.unknown_name for part in parts if part.unknown_name}
+    is_complete = _has_known_ingredients(fact) if fact.ingredients else _is_explained(concept.codes, names)
     substances = frozenset(one for one in found if isinstance(one, Substance))
     named_classes = frozenset(one for one in found if isinstance(one, DrugClass))
     added = [Code.parse(code) for one in sorted(substances, key=lambda one: one.name) for code in one.codes]
@@ -205,6 +197,43 @@ def identify_medication(fact: Fact) -> Identified:
     classes = () if found.substances else found.named_classes
     is_vague = bool(classes) and not any(one.shares_allergy for one in classes)
     return replace(found, is_complete=False) if is_vague else found
+
+
+def _is_explained(codes: Sequence[Code], names: Mapping[str, Sequence[_Part]]) -> bool:
+    """Return whether a concept's codes and names identify all its substances.
+
+    One concept may list the codes of a product and of each ingredient, so one known code or name is not enough. An
+    unknown ATC code does not say what a product contains: it may be a combination, or a topical form.
+    """
+    entries = vocabulary().entries
+    known_systems = {code.system for code in codes if code in entries}
+    explained = 0
+    for name, parts in names.items():
+        is_recognised = any(part.entries for part in parts)
+        if len(name) <= TEXT_CHARS_MAX and is_recognised and all(part.is_explained for part in parts):
+            explained += 1
+        elif is_recognised and (ATC not in known_systems or any(part.unknown_name for part in parts)):
+            return False  # The name lists a further substance. Only an ATC code covers a whole product.
+    if any(code not in entries and code.system in known_systems for code in codes):
+        return 0 < explained == len(names)
+    return bool(known_systems or explained)
+
+
+def _has_known_ingredients(fact: Fact) -> bool:
+    """Return whether each listed ingredient is a known substance, or is classified by an ATC code."""
+    classified = {
+        code for code in fact.concept.codes if code.system == ATC and len(code.code) == _ATC_SUBSTANCE_CHARS
+    }
+    # The ATC code of one ingredient says nothing about the others.
+    of_product = classified.difference(*(ingredient.codes for ingredient in fact.ingredients))
+    if not of_product and not all(identify(Fact(listed)).is_complete for listed in fact.listed):
+        return False
+    return all(
+        (of_product and _is_comparable(ingredient))
+        or not classified.isdisjoint(ingredient.codes)
+        or identify(Fact(ingredient)).is_complete
+        for ingredient in fact.ingredients
+    )
 
 
 def _wider(classes: Iterable[DrugClass]) -> set[DrugClass]:

@@ -63,7 +63,10 @@ def medication_fact(
     concept = Concept(tuple(dict.fromkeys(codes)), tuple(dict.fromkeys(names)))
     if listed:
         ingredients = (Concept(tuple(listed_codes), tuple(listed_names)),)
-    return Fact(concept, certainty, True, is_resolved, ingredients)
+    # A table may give each ingredient both a name and a code, so the longer list has them all.
+    by_name = tuple(Concept(names=(name,)) for name in listed_names)
+    by_code = tuple(Concept((code,)) for code in listed_codes)
+    return Fact(concept, certainty, True, is_resolved, ingredients, max(by_name, by_code, key=len))
 
 
 def latest(chart: Sequence[Resource], term: str, matcher: Matcher) -> list[Measurement] | None:

@@ -43,6 +43,7 @@ class Fact(NamedTuple):
         certainty: Yes, or unknown if the resource is unconfirmed or has a modifier that is not understood.
         is_complete: False if a reference to a part of it led nowhere.
         ingredients: The medication's ingredients, if the chart or a drug table lists them.
+        listed: The ingredients in a drug table's row, one by one. `ingredients` has them as a single concept.
     """
 
     concept: Concept
@@ -50,6 +51,7 @@ class Fact(NamedTuple):
     is_medication: bool = False
     is_complete: bool = True
     ingredients: tuple[Concept, ...] = ()
+    listed: tuple[Concept, ...] = ()
 
     @classmethod
     def of_text(cls, text: str) -> Fact:

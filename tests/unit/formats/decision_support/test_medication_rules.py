@@ -305,3 +305,36 @@ def test_malformed_elements_never_look_checked(junk):
     record = {"resourceType": "AllergyIntolerance", **dict.fromkeys(("code", "reaction", "category"), junk)}
     assert kinds(check([taken("Metformin")], [draft])) == NOT_CHECKED
     assert kinds(check([record], ["Metformin"])) == NOT_CHECKED
+
+
+def product(text, *codings):
+    codes = [coding for code in codings for coding in concept(code)["coding"]]
+    return order(text, medicationCodeableConcept={"text": text, "coding": codes})
+
+
+@pytest.mark.parametrize(
+    ("draft", "expected"),
+    [
+        (product("naloxone 0.5 MG / Zorblax 50 MG", "rxnorm|7242", "rxnorm|1", "rxnorm|2"), NOT_CHECKED),
+        (product("naloxone / Zorblax", "rxnorm|7242"), NOT_CHECKED),
+        (product("naloxone / Zorblax", "rxnorm|7242|naloxone"), NOT_CHECKED),
+        (product("naloxone / Zorblax", "atc|V03AB15"), NOT_CHECKED),
+        (product("", "rxnorm|7242", "rxnorm|1"), NOT_CHECKED),
+        (product("", "rxnorm|7242|naloxone", "rxnorm|1|Zorblax"), NOT_CHECKED),
+        (product("naloxone 0.4 MG Injection", "rxnorm|7242", "rxnorm|1"), NO_ALERTS),
+        (product("naloxone / acetaminophen", "rxnorm|7242", "rxnorm|161", "rxnorm|1"), NO_ALERTS),
+        (product("Zorblax", "atc|V03AB15", "rxnorm|1"), NO_ALERTS),
+    ],
+)
+def test_one_known_code_does_not_identify_a_product(draft, expected):
+    assert kinds(check([allergy()], [draft])) == expected
+
+
+@pytest.mark.parametrize(("second", "expected"), [("Zorblax", NOT_CHECKED), ("paracetamol", NO_ALERTS)])
+def test_every_listed_ingredient_must_be_known(second, expected):
+    table = f"system,code,name,ingredients,atc\nrxnorm,1,,naloxone;{second},\n"
+    assert kinds(check([allergy()], ["rxnorm|1"], table)) == expected
+    ingredients = [{"itemCodeableConcept": concept(text)} for text in ("atc|V03AB15", second)]
+    medication = {"resourceType": "Medication", "id": "m", "ingredient": ingredients}
+    draft = {"resourceType": "MedicationRequest", "medicationReference": {"reference": "Medication/m"}}
+    assert kinds(check([allergy()], [draft, medication])) == expected
