@@ -24,6 +24,7 @@ from consilium.node.mempool.pool import Mempool
 from consilium.node.mempool.signatures import Checker
 from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.api import SubmitOutcome
+from consilium.node.rpc.blocked_guardians import refuse_blocked_erasure
 from consilium.node.rpc.commit_waiters import CommitWaiters, OutcomeCollector, Taker
 from consilium.node.rpc.latency import Latency
 from consilium.storage.chain import ChainStore, Place
@@ -94,6 +95,7 @@ class Submissions:
             if verified.id in self._executor.seen:
                 raise Refused("transaction.duplicate", "the transaction is in the chain already")
             self._executor.refuse_unauthorised(verified)
+            refuse_blocked_erasure(verified.value, self._store.state, self._store.tip.time_ms)
             self._mempool.admit(verified, self._store.tip.time_ms)
         except Refused as refusal:
             return self._turned_away(identifier, refusal)

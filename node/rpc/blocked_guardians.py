@@ -1,0 +1,60 @@
+"""Refuse to admit an erasure by a guardian whom the patient has blocked.
+
+The contracts accept such an erasure, and they change only by vote. So this check applies only to what a client submits
+to this node. It must never judge a peer's batch or a block, or nodes of different releases would disagree.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consilium.contracts.access import consent
+from consilium.contracts.access.decision import REPRESENTATIVE_PURPOSE
+from consilium.contracts.access.personal_denials import denied_compartments
+from consilium.contracts.erasure.erasure_types import RequestErasure
+from consilium.contracts.people import representation
+from consilium.contracts.records import records
+from consilium.ledger import codec
+from consilium.ledger.errors import Refused
+from consilium.ledger.state import StateReader
+from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Transaction
+
+ERASURE_REQUEST: Final = "erasure.request"
+
+
+def refuse_blocked_erasure(transaction: Transaction, state: StateReader, tip_ms: int) -> None:
+    """Check that no operation of a transaction is an erasure by a blocked guardian.
+
+    Raises:
+        Refused: `erasure.not_yours`.
+    """
+    patients = set()
+    for operation in transaction.operations:
+        if operation.name == ERASURE_REQUEST:
+            try:
+                patients.add(codec.decode(operation.body, RequestErasure, OPERATION_BODY_BYTES_MAX).patient)
+            except Refused:
+                return  # The whole transaction will fail when it is executed.
+    for patient in patients:
+        # A block may begin while the transaction waits in the mempool.
+        for time_ms in (tip_ms, transaction.valid_until):
+            if _is_blocked_guardian(state, transaction.sender, patient, time_ms):
+                raise Refused(
+                    "erasure.not_yours", "the patient has blocked you, so you cannot erase their records"
+                )
+
+
+def _is_blocked_guardian(state: StateReader, sender: bytes, patient: bytes, time_ms: int) -> bool:
+    """Return whether the patient's denial covers general records, the only ones that a guardian can erase."""
+    if representation.capacity_of(state, sender, patient, time_ms) != representation.GUARDIAN:
+        return False
+    signed = (
+        granted
+        for _, granted in consent.consents_between(state, patient, sender)
+        if granted.granted_by == patient and consent.stands(state, granted)
+    )
+    if not any(provision.effect == consent.DENY for granted in signed for provision in granted.provisions):
+        return False  # One guardian cannot suspend another.
+    denied = denied_compartments(state, sender, patient, REPRESENTATIVE_PURPOSE, time_ms)
+    compartments = (records.COMPARTMENTS.get(state, compartment) for compartment in denied)
+    return any(compartment is not None and compartment.general for compartment in compartments)

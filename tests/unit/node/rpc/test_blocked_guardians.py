@@ -1,0 +1,72 @@
+"""A node refuses a blocked guardian's erasure from a client, and still executes it in a block."""
+
+from itertools import count
+from unittest import mock
+
+import pytest
+
+from consilium.client.operations.consent import consent, representation
+from consilium.client.operations.records import erasure, records
+from consilium.client.wallet import Wallet
+from consilium.contracts.access.consent import Provision
+from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
+from consilium.ledger.errors import Refused
+from consilium.node.rpc import submissions
+from consilium.testkit.memory.network import empty_network
+
+
+@pytest.fixture
+async def care():
+    async with empty_network() as network:
+        await network.admit_petra()
+        yield network
+
+
+async def guardian_of(care):
+    guardian = care.session(Wallet.create("Guardian", "patient"))
+    await records.enrol(care.north, "patient", guardian.wallet)
+    now_ms = await care.patient.tip_ms()
+    end_ms = next(filter(is_quarter_day, count(now_ms - now_ms % DAY_MS + 2 * DAY_MS, DAY_MS)))
+    appointment = await representation.appointment(care.patient, guardian.identity, "guardian", end_ms)
+    await representation.appoint(care.patient, appointment)
+    await care.tick()
+    return guardian
+
+
+async def block(care, signer, guardian, purposes=None, compartments=None):
+    rule = Provision(0, "deny", [guardian.identity], purposes, compartments, 0, consent.FOREVER, False)
+    identifier, _ = await consent.grant_provisions(signer, [rule], patient=care.petra.identity)
+    await care.tick()
+    return identifier
+
+
+async def erase(care, guardian):
+    record = (await care.import_notes(1)).records[0]
+    verdict, _ = await erasure.request(
+        guardian, "consent-withdrawn", patient=care.petra.identity, record_ids=[record]
+    )
+    return verdict.outcome
+
+
+@pytest.mark.parametrize("only_general", [False, True])
+async def test_a_block_stops_erasures_until_it_is_lifted(care, only_general):
+    guardian = await guardian_of(care)
+    general, _, _ = await records.general_compartment(care.patient, care.petra.identity)
+    identifier = await block(care, care.patient, guardian, compartments=[general] if only_general else None)
+    with pytest.raises(Refused, match="has blocked you"):
+        await erase(care, guardian)
+    await consent.revoke(care.patient, identifier)
+    assert await erase(care, guardian) == "carried-out"
+
+
+async def test_a_denial_of_one_purpose_is_no_block(care):
+    guardian = await guardian_of(care)
+    await block(care, care.patient, guardian, purposes=["HRESCH"])
+    assert await erase(care, guardian) == "carried-out"
+
+
+async def test_an_erasure_that_an_earlier_release_admitted_is_executed(care):
+    guardian = await guardian_of(care)
+    await block(care, care.patient, guardian)
+    with mock.patch.object(submissions, "refuse_blocked_erasure"):
+        assert await erase(care, guardian) == "carried-out"
