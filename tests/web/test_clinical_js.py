@@ -385,6 +385,18 @@ def test_references_resolve_within_their_source_and_import(describe):
     ]
 
 
+def test_a_reused_urn_resolves_within_its_own_bundle(describe):
+    urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
+    order = {"resourceType": "MedicationRequest", "medicationReference": {"reference": urn}}
+    drugs = [
+        {"resource": {"resourceType": "Medication", "code": {"text": name}}, "fullUrl": urn, "bundleId": name}
+        for name in ("Warfarin", "Amoxicillin")
+    ]
+    orders = [{"resource": order, "bundleId": name} for name in ("Warfarin", "Amoxicillin", "another")]
+    titles = [entry["title"] for entry in describe(*orders, *drugs)["entries"][:3]]
+    assert titles == ["Warfarin", "Amoxicillin", "Prescription (name not available)"]
+
+
 def test_attachments_include_referenced_files_and_narrative(describe):
     attachment = {"title": "Letter", "url": "Binary/b"}
     section = {"title": "A <b>", "text": {"div": "<div>50 µg</div>"}}

@@ -38,6 +38,14 @@ export class References {
     const base = (from.fullUrl ?? "").split("/").slice(0, -2).join("/");
     const names = [`${from.source} ${base}/${url}`, `${from.source} ${url}`, `${from.source} ${relative}`, relative];
     const candidates = names.map((name) => this.#byName.get(name)).find(Boolean);
+    if (candidates && candidates.length > 1 && url.startsWith("urn:") && from.bundleId) {
+      // A source may use a URN again in another bundle. A guess could change the drug of an order.
+      const own = candidates.find(({ record }) => record.bundleId === from.bundleId);
+      if (own) return locate(own.record);
+      const isSameResource = candidates.every(({ record }) =>
+        typeOf(record.resource) === "Patient" || url === `urn:uuid:${text(object(record.resource).id)}`);
+      if (!isSameResource) return undefined;
+    }
     const distance = ({ record }: { record: ChartRecord }) => Math.abs(record.recordedMs - from.recordedMs);
     return candidates && locate(candidates.reduce((best, next) => (distance(next) < distance(best) ? next : best)).record);
   }

@@ -17,6 +17,8 @@ export interface ChartRecord {
   isPatientSupplied?: boolean;
   /** The URL by which other resources of its bundle refer to it. */
   fullUrl?: string;
+  /** The ledger's ID of the bundle in which it arrived. A `urn:` reference resolves within that bundle first. */
+  bundleId?: string;
   /** Set this on a MedicationRequest from the prescription application. The ledger's state overrides the resource's status. */
   prescription?: { state: "open" | "dispensed" | "cancelled" | "expired"; note?: string };
 }

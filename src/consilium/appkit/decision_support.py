@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -19,6 +20,7 @@ from consilium.client.session import Session
 from consilium.formats import dates
 from consilium.formats.decision_support import RESOURCE_TYPES, Card, Chart, ChartRecord, Rules, checks
 from consilium.formats.fhir import values
+from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.formats.fhir.values import Resource
 from consilium.formats.terminology import Tables
 from consilium.ledger.errors import Refused
@@ -102,7 +104,8 @@ def _records(
 ) -> list[ChartRecord]:
     """Decode the records. Authors' ids may collide, so each resource and each reference gets the record's id."""
     found = []
-    targets: dict[bytes, dict[str, str]] = {}
+    targets: defaultdict[bytes, dict[str, str]] = defaultdict(dict)
+    urns: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
     for one in opened:
         line, resource = lines[one.record], _decoded(one.payload)
         kind, tags = (
@@ -112,17 +115,21 @@ def _records(
         is_deleted = any(_DELETED in values.codes({"coding": each}) for each in tags)
         if is_deleted or kind not in (_PATIENT_SUPPLIED_TYPES if line.author == patient else RESOURCE_TYPES):
             continue
-        aliases = filter(None, (f"{kind}/{resource.get('id')}", one.header.fields.full_url))
-        targets.setdefault(line.author, {}).update(dict.fromkeys(aliases, f"{kind}/{one.record.hex()}"))
+        target = f"{kind}/{one.record.hex()}"
+        for alias in filter(None, (f"{kind}/{resource.get('id')}", one.header.fields.full_url)):
+            if alias.startswith("urn:"):
+                urns[line.author].add(line.bundle, alias, target, target)
+            else:
+                targets[line.author][alias] = target
         resource["id"] = one.record.hex()
         author = "the patient" if line.author == patient else names.get(line.author, line.author.hex())
         is_confirmed = line.author != patient and (line.written is None or line.written.is_confirmed)
         record = ChartRecord(
             resource, author, one.record.hex(), line.anchored_ms, is_confirmed, one.notice or ""
         )
-        found.append((line.author, record))
-    for writer, record in found:
-        _redirect(record.resource, targets[writer])
+        found.append((line, record))
+    for line, record in found:
+        _redirect(record.resource, targets[line.author], urns[line.author], line.bundle)
     return [record for _, record in found]
 
 
@@ -140,12 +147,13 @@ def _decoded(payload: bytes) -> dict[str, Any]:
         return {}
 
 
-def _redirect(resource: Resource, targets: Mapping[str, str]) -> None:
+def _redirect(resource: Resource, targets: Mapping[str, str], urns: UrnTargets, bundle: bytes) -> None:
     waiting: list[Any] = [resource]
     while waiting:
         if isinstance(one := waiting.pop(), dict):
-            if (reference := values.text(one.get("reference"))) in targets:
-                one["reference"] = targets[reference]
+            reference = values.text(one.get("reference"))
+            if target := targets.get(reference) or urns.resolve(reference, [bundle]):
+                one["reference"] = target
             waiting += one.values()
         elif isinstance(one, list):
             waiting += one

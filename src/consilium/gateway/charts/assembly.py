@@ -11,6 +11,7 @@ Sources: FHIR R4 references.html, resource.html#Meta, bundle.html#references.
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -22,7 +23,9 @@ import msgspec
 from consilium.client.operations.charts.accounting_export import instant
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM, did_of_identity
 from consilium.formats.fhir.strict_json import read_json
+from consilium.formats.fhir.urn_targets import UrnTargets
 from consilium.gateway.charts.chart import Entry
+from consilium.ingest.readers.reference_names import is_urn
 from consilium.ingest.readers.resource_checks import RESOURCE_VALUES_MAX
 from consilium.ingest.validation.bundle import JSON_DEPTH_MAX
 from consilium.ingest.validation.references import ABOUT
@@ -84,6 +87,8 @@ class ChartRecord:
     notice: str | None = None
     """A legal notice that must accompany the record, such as a prohibition on redisclosure."""
     is_patient_supplied: bool = False
+    bundles: tuple[bytes, ...] = ()
+    """The ledger bundles of this version and of the earlier ones, newest first. URNs resolve within them."""
 
 
 @dataclass(slots=True)
@@ -215,17 +220,35 @@ class _ReferenceMap:
     def __init__(self, parts: Sequence[_Part], patient: bytes) -> None:
         self._patient = f"Patient/{patient.hex()}"
         self._known: dict[tuple[bytes, str], str] = {}
+        self._urns: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
         # Current and confirmed versions come last, so that they win any conflict.
         for part in sorted(parts, key=lambda one: (one.written.standing, one.written.confirmed)):
             place = self._patient if part.type == "Patient" else f"{part.type}/{part.id}"
             for name in _names_of(part):
                 self._known[part.written.author, name] = place
+            if is_urn(part.written.full_url):
+                self._add_urn(part, place)
 
-    def place(self, author: bytes, reference: str, base: str | None = None) -> str | None:
-        """Resolve an author's reference, or return None if its target is not in the chart.
+    def _add_urn(self, part: _Part, place: str) -> None:
+        record, identifier = part.written, _text(part.members.get("id"))
+        if part.type == "Patient":
+            resource = place
+        elif (
+            record.full_url == f"urn:uuid:{identifier}"
+        ):  # Earlier releases recorded its versions separately.
+            resource = f"{part.type}/{identifier}"
+        else:
+            resource = (record.first or record.record).hex()
+        self._urns[record.author].add(next(iter(record.bundles), b""), record.full_url, place, resource)
 
-        `base` is the base URL of the sender that wrote the reference, whose own ids take precedence.
+    def place(self, record: ChartRecord, reference: str) -> str | None:
+        """Resolve a record's reference, or return None if its target is not in the chart.
+
+        The ids of the sender that wrote the record take precedence.
         """
+        author, base = record.author, base_in(record.full_url)
+        if is_urn(reference):
+            return self._urns[author].resolve(reference, record.bundles)
         match = _RELATIVE.fullmatch(reference)
         found = self._known.get((author, f"{base}/{match[1]}")) if base and match else None
         found = found or self._known.get((author, reference))
@@ -249,7 +272,7 @@ class _ReferenceMap:
 
 
 def _names_of(part: _Part) -> Iterable[str]:
-    if part.written.full_url:
+    if part.written.full_url and not is_urn(part.written.full_url):
         yield part.written.full_url
     identifier = _text(part.members.get("id"))
     if identifier and base_in(part.written.full_url) is None:  # Two senders may use the same id.
@@ -300,7 +323,7 @@ def _mapped(raw: bytes, record: ChartRecord, names: _ReferenceMap, *, about: boo
 
     def lead(match: re.Match[bytes]) -> bytes:
         name = msgspec.json.decode(match[2])
-        place = names.place(record.author, name, base_in(record.full_url))
+        place = names.place(record, name)
         if match[1].startswith(b'"url"'):
             # Only an attachment's URL to a Binary is a reference.
             place = place if place is not None and place.startswith("Binary/") else None

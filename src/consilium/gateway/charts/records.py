@@ -373,6 +373,7 @@ def _written(
     read = {one.record: (one, decision) for one, decision in opened}
     later = {one.record: one.later for one in lines}
     earlier = {after: record for record, after in later.items() if after is not None}
+    bundles = {line.record: line.bundle for line in lines}
     found = []
     for line in sorted(lines, key=lambda one: (one.anchored_ms, one.bundle, one.position)):
         if line.record not in read or _is_hidden_by(line.record, later, standing, read):
@@ -396,6 +397,7 @@ def _written(
                 standing=one.record in standing,
                 notice=one.notice,
                 is_patient_supplied=is_patient_supplied(line.written),
+                bundles=tuple(bundles[version] for version in versions),
             )
         )
     return found

@@ -33,6 +33,7 @@ from consilium.ingest.matching.order_numbers import outdated_duplicates
 from consilium.ingest.matching.ordering import is_deleted_by, supersedes
 from consilium.ingest.matching.record_index import RecordIndex, Versions, last_record
 from consilium.ingest.matching.report_results import listed_results, with_results
+from consilium.ingest.matching.reused_urns import false_duplicates
 from consilium.ingest.matching.series import only_measurement, settled_preliminaries
 from consilium.ingest.validation.bundle import Entry
 from consilium.ingest.validation.conditions import Condition
@@ -201,6 +202,7 @@ class RecordDeduplicator:
         self._renamed: dict[str, str] = {}
         """Maps the reference of each skipped conversion to that of the record in the chart."""
         self._lost: set[bytes] = set()
+        self._false_duplicates: set[bytes] = set()
         self._identified: dict[bytes, dict[int, Versions]] = {}
 
     def sort(
@@ -229,6 +231,11 @@ class RecordDeduplicator:
         if any(one.condition.unless or one.condition.instead for one in incoming):
             for versions in self._index.resources:
                 self._identify(versions)
+        self._false_duplicates = false_duplicates(
+            [(entry.new, entry.payload.raw) for entry in incoming],
+            {entry.new.record for entry in incoming if _has_identity(entry)},
+            self._index,
+        )
         stated = [*(one.version for one in incoming), *(one.version for one in deletions if one.version)]
         replaced, changed = self._replace_groups(stated), self._note_statuses(stated)
         self._restore_serial_results(incoming)
@@ -352,12 +359,12 @@ class RecordDeduplicator:
 
     def _compare(self, one: _Incoming, versions: Versions, *, is_paired: bool) -> None:
         new, found = one.new, self._found
-        is_lasting = bool(new.key or is_paired) or one.condition.is_update or _is_lasting(one.payload)
+        is_lasting = is_paired or _has_identity(one)
         if not versions or not is_lasting:
             # A search identifies a resource by URL, and a bulk export by id.
             known = self._index.contents.get(new.content)
             is_known = known is not None and known.record not in self._added and not new.key
-            if is_known and (versions or "id" in one.resource):
+            if is_known and (versions or "id" in one.resource) and new.record not in self._false_duplicates:
                 return self._skip(one, known)
             found.alike += any(old.record not in self._added for old in versions)
             return self._add(one, [])
@@ -749,6 +756,10 @@ def _names_its_patient(one: _Incoming) -> bool:
     """Return whether a resource on a source server has a subject. The FHIR endpoint moves its own resources."""
     url = one.new.reference
     return is_address(url) and base_in(url) is None and not {"subject", "patient"}.isdisjoint(one.resource)
+
+
+def _has_identity(entry: _Incoming) -> bool:
+    return bool(entry.new.key) or entry.condition.is_update or _is_lasting(entry.payload)
 
 
 def _is_lasting(payload: Payload) -> bool:

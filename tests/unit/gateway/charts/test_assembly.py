@@ -200,3 +200,21 @@ def test_an_invalid_patient_supplied_resource_is_served_as_a_file() -> None:
         for number, raw in enumerate(payloads)
     ]
     assert [one["resourceType"] for one in arranged(*found)] == ["Patient", "Observation", "Binary", "Binary"]
+
+
+def test_a_reused_urn_resolves_within_its_own_bundle() -> None:
+    urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
+    order = json.dumps({"resourceType": "MedicationRequest", "medicationReference": {"reference": urn}})
+    warfarin, amoxicillin = (
+        written('{"resourceType":"Medication"}', name, full_url=urn, bundles=(bundle,))
+        for name, bundle in (("warfarin", b"1"), ("amoxicillin", b"2"))
+    )
+
+    def target(bundles: tuple[bytes, ...], *drugs: ChartRecord) -> str:
+        return arranged(*drugs, written(order, bundles=bundles))[-1]["medicationReference"]["reference"]
+
+    assert target((b"1",), warfarin, amoxicillin) == f"Medication/{warfarin.record.hex()}"
+    assert target((b"2",), warfarin, amoxicillin) == f"Medication/{amoxicillin.record.hex()}"
+    assert target((b"3", b"1"), warfarin, amoxicillin) == f"Medication/{warfarin.record.hex()}"
+    assert target((b"3",), warfarin) == f"Medication/{warfarin.record.hex()}"
+    assert target((b"3",), warfarin, amoxicillin) == urn
