@@ -126,9 +126,14 @@ class Gateway:
         """A caller without a token."""
         return Caller(self.endpoint.http, self.url)
 
-    async def person(self, who: str | Wallet, *roles: str) -> Caller:
-        """Enrol a practitioner if necessary, give them roles, and log them in as the portal does."""
+    async def person(self, who: str | Wallet, *roles: str, licensed: bool = False) -> Caller:
+        """Enrol a practitioner if necessary, give them roles, and log them in as the portal does.
+
+        A person with a role needs `licensed` to use charts.
+        """
         wallet = await self._enrolled(who)
+        if licensed:
+            await self._license(wallet)
         options = [word for role in roles for word in ("--role", role)]
         await self.command(
             "staff", "add", wallet.label, wallet.identity.hex(), "--name", wallet.label, "--yes", *options
@@ -213,6 +218,16 @@ class Gateway:
         async with self.endpoint.http.post(f"{self.url}/smart/token", data=form) as response:
             assert response.status == 200, await response.text()
             return (await response.json())["access_token"]
+
+    async def _license(self, wallet: Wallet) -> None:
+        await self.cluster.wait_level()
+        for index in range(len(self.cluster.nodes)):
+            issuer = self.cluster.session(index)
+            if index != self.index and "issuer" in (await issuer.identity_of(issuer.identity)).roles:
+                until_ms = await issuer.tip_ms() + 86_400_000
+                await sdk.credentials.issue(issuer, wallet.identity, "licence", until_ms, holder=wallet)
+                return await self.cluster.wait_level()
+        raise AssertionError("no other institution of this cluster is an issuer")
 
     async def _enrolled(self, who: str | Wallet) -> Wallet:
         wallet = Wallet.create(who, "practitioner") if isinstance(who, str) else who

@@ -239,7 +239,7 @@ async def test_a_guardian_adds_a_photo_and_asks_for_a_correction(consilium_clust
     trusting = {"vaccination": {"trust_list": str(issuer.write_trust_list(tmp_path / "trusted.json"))}}
     await sdk.records.enrol(cluster.session(0), "practitioner", lee)
     async with gateway_of(cluster, 0, trusting, reviewers=lee.identity.hex()) as gateway:
-        await gateway.person(lee, "vaccination.card-verifier")
+        await gateway.person(lee, "vaccination.card-verifier", licensed=True)
         staff = await visitor.somebody_else()
         await log_in(staff, cluster, 0, lee.label)
         await staff.turn_to("queue")

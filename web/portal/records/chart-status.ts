@@ -42,6 +42,7 @@ class ChartStatus extends SourceElement {
   #failure() {
     const { failure } = this.source;
     const cause = html`<cs-refusal .error=${failure}></cs-refusal>`;
+    if ((failure as { code?: string }).code === "gateway.no_licence") return cause; // Trying again cannot help.
     // The error catalogue addresses operators, so its texts start collapsed.
     const hasPlainText = has(`refused.${(failure as { code?: string }).code}`);
     return html`<div class="chart-notice strong"><p role="alert">${t("source.failed")}</p>

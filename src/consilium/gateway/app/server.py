@@ -24,6 +24,7 @@ from consilium.gateway import us_core
 from consilium.gateway.app.recorder_supervisor import RecorderSupervisor
 from consilium.gateway.app.stores import EndpointStores
 from consilium.gateway.applications.context import Services
+from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.applications.wiring import ApplicationRoutes
 from consilium.gateway.audit.feed import AuditFeed
 from consilium.gateway.audit.routes import AuditLogRoutes
@@ -191,7 +192,9 @@ async def serve(
     exports = stores.bulk.exports
     limits = LedgerLimits(session)
     charts.followers += [exports, accountings, limits]
-    gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad)
+    roles = await asyncio.to_thread(StaffRoles, database)
+    has_had_role = partial(database.query_grouped, roles.has_had_role)
+    gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, has_had_role)
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from consilium.appkit.routes import FhirOperation, Route, Routes, permissions_of
-from consilium.gateway.core.requester import FhirRequester, UnrestrictedScopes
+from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.scopes import PERMISSION, ScopeSet
 from consilium.ledger.errors import Refused
@@ -13,7 +13,7 @@ from consilium.ledger.errors import Refused
 
 def needs_role(requester: FhirRequester) -> bool:
     """Return whether the requester is a staff member who has logged in."""
-    return not (requester.automated or requester.is_patient_app or _is_development_token(requester))
+    return not (requester.automated or requester.is_patient_app or requester.is_development_token)
 
 
 def permissions(
@@ -21,7 +21,7 @@ def permissions(
 ) -> frozenset[str]:
     """Return the requester's permissions: those of the token's scopes that a staff member's roles also include."""
     found = set(declared.permissions)
-    if requester.client != PORTAL and not _is_development_token(requester):
+    if requester.client != PORTAL and not requester.is_development_token:
         granted = requester.scopes.permissions if isinstance(requester.scopes, ScopeSet) else ()
         found = {name for name in found if f"{PERMISSION}{application}.{name}" in granted}
     if needs_role(requester):
@@ -54,7 +54,3 @@ def require_permission(
             raise Refused("gateway.no_permission", "only a backend service can call this route")
         wanted.append("the role " + " or ".join(f"{application}.{name}" for name in roles))
     raise Refused("gateway.no_permission", f"this route needs {' and '.join(wanted)}")
-
-
-def _is_development_token(requester: FhirRequester) -> bool:
-    return not requester.client and isinstance(requester.scopes, UnrestrictedScopes)

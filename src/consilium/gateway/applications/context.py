@@ -218,7 +218,7 @@ class RouteContext(ApplicationContext):
 
     async def _released(self, requester: FhirRequester, entries: list[Entry]) -> list[Entry]:
         disclosures = {one: Disclosure(one.type, one.patient, one.record, one) for one in entries}
-        withheld = await self.services.gate.withheld(requester, disclosures.values())
+        withheld = await self.services.gate.withheld(requester, disclosures.values(), is_admitted=True)
         return [one for one in entries if disclosures[one] not in withheld]
 
 

@@ -23,14 +23,20 @@ class StaffRoles:
             row = rows.first(transaction, ROLES, ROLES.c.practitioner == self._key(practitioner))
             return [] if row is None else transaction.unpack(row.value, list[str])
 
+    def has_had_role(self, practitioner: bytes) -> bool:
+        """Return whether a practitioner has a role, or had one before."""
+        with self.database.read() as transaction:
+            return rows.first(transaction, ROLES, ROLES.c.practitioner == self._key(practitioner)) is not None
+
     def assign(self, practitioner: bytes, roles: Iterable[str]) -> None:
-        """Replace a practitioner's roles. The change applies to their next request."""
+        """Replace a practitioner's roles. The change applies to their next request.
+
+        The row outlasts the last role, so that losing a role never gives back the access of a person without roles.
+        """
         key, names = self._key(practitioner), sorted(set(roles))
         with self.database.write() as transaction:
-            if names:
+            if names or rows.first(transaction, ROLES, ROLES.c.practitioner == key) is not None:
                 transaction.upsert(ROLES, {"practitioner": key, "value": transaction.pack(None, names)})
-            else:
-                transaction.execute(ROLES.delete().where(ROLES.c.practitioner == key))
 
     def _key(self, practitioner: bytes) -> bytes:
         return self.database.lookup("routes.practitioner", practitioner)

@@ -145,6 +145,7 @@ class ApplicationRoutes:
                 timeout_s=route.timeout_s + TIMEOUT_MARGIN_S,
                 allows_any_origin=route.permission == PUBLIC,
                 allows_patient_apps=isinstance(route, FhirOperation) and route.patient_tokens,
+                is_application=True,
             )
             if isinstance(route, FhirOperation):
                 path = f"{ROOT}/{route.path.replace('{id}', ID)}"

@@ -38,6 +38,7 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core import request_facts
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import declare
+from consilium.gateway.gate.ledger_limits import NO_LICENCE
 from consilium.gateway.gate.token_limits import require_all_patients, require_any_read_scope, require_scope
 from consilium.gateway.rest import addresses
 from consilium.gateway.rest.authentication import TokenResolver, authenticate_request
@@ -121,7 +122,15 @@ class DecisionSupport:
         drafts: Sequence[dict[str, Any]],
         selected: set[str] | None,
     ) -> web.Response:
-        if (requester := await self._as_user(request, caller, call.context.user_id)) is None:
+        try:
+            requester = await self._as_user(request, caller, call.context.user_id)
+        except Refused as refusal:
+            if refusal.code != NO_LICENCE:
+                raise
+            return _respond(
+                checks.not_checked(refusal.entry.cause)
+            )  # Many clients show nothing for an error.
+        if requester is None:
             return _respond(checks.not_checked(_UNKNOWN_USER))
         patient = await self._charts.find(requester, call.context.patient_id, call.prefetched("Patient"))
         if patient is None:

@@ -90,6 +90,7 @@ class FhirRequester:
         client: The application's SMART client id, or empty for a development token.
         is_patient_app: Whether the patient authorised the application. `session` then signs as the patient's guest.
         outcome_as_tag: Whether search results carry the outcome in `Bundle.meta.tag` instead of an entry.
+        is_service: Whether it is a registered backend service. `session` then signs as its responsible person.
     """
 
     session: Session
@@ -103,6 +104,12 @@ class FhirRequester:
     client: str = ""
     is_patient_app: bool = False
     outcome_as_tag: bool = False
+    is_service: bool = False
+
+    @property
+    def is_development_token(self) -> bool:
+        """Whether the request carries the token of a gateway that has no logins."""
+        return not self.client and isinstance(self.scopes, UnrestrictedScopes)
 
     @property
     def sender(self) -> bytes:

@@ -9,7 +9,7 @@ from typing import Final
 
 from consilium.gateway.core.requester import FhirRequester, is_foreign
 from consilium.gateway.gate.disclosures import Disclosure
-from consilium.gateway.gate.ledger_limits import NO_LIMIT, LedgerLimits, Limit
+from consilium.gateway.gate.ledger_limits import NO_LICENCE, NO_LIMIT, LedgerLimits, Limit
 from consilium.gateway.gate.token_limits import covers_patient, may_read
 from consilium.ledger.errors import Refused
 from consilium.runtime.rate_limit import RateLimiter
@@ -26,6 +26,7 @@ class Gate:
         reads_per_minute: The rate limit for each practitioner, or 0 for none.
         evict: Closes a patient's cached charts, after the gate has found a record in them that it must withhold.
         is_permitted_abroad: Asks another network whether a requester may still read its patient's chart.
+        has_had_role: Returns whether a practitioner has, or ever had, a staff role.
     """
 
     def __init__(
@@ -34,14 +35,21 @@ class Gate:
         reads_per_minute: int = 0,
         evict: Callable[[bytes], None] = lambda patient: None,
         is_permitted_abroad: Callable[[FhirRequester, bytes], Awaitable[bool]] | None = None,
+        has_had_role: Callable[[bytes], Awaitable[bool]] | None = None,
     ) -> None:
+        self._has_had_role = has_had_role
         self._is_permitted_abroad = is_permitted_abroad
         self._ledger = ledger
         self._reads = RateLimiter(reads_per_minute) if reads_per_minute else None
         self._evict = evict
 
-    async def admit(self, requester: FhirRequester, *, is_read: bool) -> None:
-        """Admit a request. Raises Refused `gateway.too_often`, `identity.suspended` or `credential.lapsed`."""
+    async def admit(self, requester: FhirRequester, *, is_read: bool, uses_chart: bool = True) -> None:
+        """Admit a request. `uses_chart` is false for a route that staff may use without a licence.
+
+        Raises:
+            Refused: `gateway.too_often`, `identity.suspended`, `credential.lapsed`, `gateway.no_licence`, or as
+                `lacks_licence`.
+        """
         if is_read and self._reads and (wait_s := math.ceil(self._reads.take(requester.session.identity))):
             raise Refused(
                 "gateway.too_often",
@@ -49,6 +57,21 @@ class Gate:
             )
         if code := await self._requester_problem(requester):
             raise Refused(code, requester.session.identity.hex())
+        if uses_chart and await self.lacks_licence(requester):
+            raise Refused(NO_LICENCE)
+
+    async def lacks_licence(self, requester: FhirRequester) -> bool:
+        """Return whether the requester gets no chart, because they were given a role and have no valid licence.
+
+        Raises:
+            Refused: `gateway.unreachable` or `database.*`.
+        """
+        if self._ledger is None or self._has_had_role is None:
+            return False
+        if requester.is_service or requester.is_patient_app or requester.is_development_token:
+            return False
+        has_had_role = await self._has_had_role(requester.session.identity)
+        return has_had_role and not await self._ledger.is_licensed(requester)
 
     async def withheld(
         self,
@@ -57,6 +80,7 @@ class Gate:
         *,
         is_search: bool = False,
         is_write: bool = False,
+        is_admitted: bool = False,
     ) -> set[Disclosure]:
         """Return the disclosures that must not leave the gateway.
 
@@ -65,11 +89,14 @@ class Gate:
             disclosures: The resources of a response or a notification.
             is_search: Whether the search scope is enough.
             is_write: Whether they answer a write, which must succeed while the node is unreachable.
+            is_admitted: Whether they answer a request, for which `admit` has already decided about the licence.
 
         Raises:
             Refused: `gateway.unreachable`.
         """
         if not disclosures or await self._requester_problem(requester):
+            return set(disclosures)
+        if not is_admitted and await self.lacks_licence(requester):
             return set(disclosures)
         types = {
             kind

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from consilium.client.certified_state import CertifiedState
 from consilium.client.events import wait_until_visible
+from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.contracts.access.consent import GRANTS
 from consilium.contracts.access.personal_denials import NO_CHART, denied_compartments
@@ -34,8 +35,11 @@ EVENT_KEPT_S: Final = 10.0
 CERTIFIED_WAIT_S: Final = 3.0
 LOOKUP_TIMEOUT_S: Final = 15.0
 SUSPENDED: Final = "identity.suspended"
+NO_LICENCE: Final = "gateway.no_licence"
 _REQUESTER: Final = b""
 """Takes the place of the patient in the key of the requester's own result."""
+_LICENCE: Final = b"licence"
+"""Takes the place of the patient in the key of the result about the requester's licence."""
 
 
 class Limit(NamedTuple):
@@ -97,6 +101,22 @@ class LedgerLimits:
             if running is done:
                 del self._asking[whose]
                 done.set()
+
+    async def is_licensed(self, requester: FhirRequester) -> bool:
+        """Return whether the practitioner has a valid licence.
+
+        Raises:
+            Refused: `gateway.unreachable`, if the node is unreachable and was never asked.
+        """
+
+        async def look_up(_: Sequence[bytes]) -> list[Limit]:
+            is_valid = await credentials.is_licensed(self._institution, requester.session.identity)
+            return [NO_LIMIT if is_valid else Limit(NO_LICENCE)]
+
+        limits = await self._limits(requester, [_LICENCE], look_up)
+        if _LICENCE not in limits:
+            raise Refused("gateway.unreachable", "your licence cannot be checked at present")
+        return limits[_LICENCE] == NO_LIMIT
 
     async def of_patients(self, requester: FhirRequester, patients: Collection[bytes]) -> dict[bytes, Limit]:
         """Return each patient's limit. A patient is missing if the node is unreachable and was never asked."""

@@ -13,6 +13,7 @@ from consilium.gateway.core import request_facts
 from consilium.gateway.core.purpose import PURPOSE_HEADER, for_purpose
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.addresses import ROOT
+from consilium.gateway.rest.chart_routes import uses_chart
 from consilium.gateway.rest.enforcement import ADMITTED, GATE, is_read
 from consilium.gateway.rest.patient_app_routes import require_patient_app_route
 from consilium.gateway.rest.responses import OUTCOME_AS_TAG
@@ -40,7 +41,9 @@ async def authenticate_request(request: web.Request, askers: TokenResolver) -> F
     if requester.is_patient_app:
         require_patient_app_route(request)
     if ADMITTED not in request:
-        await request.app[GATE].admit(requester, is_read=is_read(request))
+        await request.app[GATE].admit(
+            requester, is_read=is_read(request), uses_chart=uses_chart(request, requester)
+        )
     request[ADMITTED] = requester
     request[OUTCOME_AS_TAG] = requester.outcome_as_tag
     senders = request.app.get(SENDERS)

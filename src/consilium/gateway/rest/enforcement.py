@@ -81,7 +81,9 @@ async def gate_middleware(
         return response
     reads = is_read(request)
     is_search = reads and "id" not in request.match_info
-    if not await request.app[GATE].withheld(requester, declared, is_search=is_search, is_write=not reads):
+    if not await request.app[GATE].withheld(
+        requester, declared, is_search=is_search, is_write=not reads, is_admitted=True
+    ):
         return response
     if reads:
         raise Refused("gateway.denied")

@@ -9,11 +9,15 @@ from aiohttp import web
 
 
 class RouteOptions(NamedTuple):
-    """A route's own timeout (0 for the default), and whether any web origin or a patient's application may call it."""
+    """A route's own timeout (0 for the default), and whether any web origin or a patient's application may call it.
+
+    `is_application` marks an application's route, which checks the caller's roles and needs no licence.
+    """
 
     timeout_s: float = 0.0
     allows_any_origin: bool = False
     allows_patient_apps: bool = False
+    is_application: bool = False
 
 
 ROUTE_OPTIONS: Final = web.AppKey[Mapping[object, RouteOptions]]("route options")

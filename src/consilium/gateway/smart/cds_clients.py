@@ -71,6 +71,7 @@ class CdsClients:
             automated=True,
             purposes=client.purposes,
             client=client.id,
+            is_service=True,
         )
 
     async def for_user(self, requester: FhirRequester, user: str) -> FhirRequester | None:
@@ -84,7 +85,8 @@ class CdsClients:
             return requester
         if (person := await query(self._person, user)) is None:
             return None
-        return replace(requester, session=await self._shifts.session(person.practitioner), name=person.name)
+        session = await self._shifts.session(person.practitioner)
+        return replace(requester, session=session, name=person.name, is_service=False)
 
     def _person(self, user: str) -> Person | None:
         """Find a staff member whose subject is the reference or its id, or whose ledger id it names."""

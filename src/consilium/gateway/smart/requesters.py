@@ -70,6 +70,7 @@ class TokenAskers:
             client=grant.client,
             outcome_as_tag=client.outcome_as_tag,
             is_patient_app=bool(grant.guest_key),
+            is_service=client.is_service and not grant.subject,
         )
 
     async def _session(self, grant: Grant) -> Session:

@@ -59,6 +59,7 @@ class SubscriberAccess:
             patient=who.patient,
             application=bytes.fromhex(client.application) if client.application else None,
             automated=True,
+            is_service=client.is_service,
         )
 
     def _access(self, who: Subscriber) -> tuple[Client, scopes.ScopeSet] | None:

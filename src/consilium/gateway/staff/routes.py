@@ -212,7 +212,9 @@ class StaffWorkspace:
 async def _released(request: web.Request, asker: FhirRequester, found: list[Handover]) -> list[Handover]:
     """Replace the notes that the gate withholds. Dropping them would hide that a patient has no clinician."""
     named = {bytes.fromhex(line.patient) for one in found for line in one.lines}
-    hidden = {one.hex() for one in await request.app[GATE].hidden_patients(asker, named)}
+    gate = request.app[GATE]
+    is_barred = named and await gate.lacks_licence(asker)
+    hidden = {one.hex() for one in (named if is_barred else await gate.hidden_patients(asker, named))}
     return [
         msgspec.structs.replace(
             one,

@@ -48,6 +48,9 @@ class EventEvaluator:
         Changes of the resources that the subscriber has been notified of ignore the filters. If access cannot be
         determined, this raises Refused and the event stays queued.
         """
+        if await self._gate.lacks_licence(asker):  # Opening the chart would log a read.
+            await self._store.database.run(self._store.tell, one.id, waiting, [])
+            return
         source = self._sources[one.asked.topic]
         # Each event is checked once, so repeated `$events` requests must not count as polling.
         asking = QUESTION.set("")

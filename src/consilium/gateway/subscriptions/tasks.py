@@ -80,7 +80,7 @@ class Tasks:
             if (
                 task is None
                 or application not in await self._permitted(requester, task.patient)
-                or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)])
+                or await self._gate.withheld(requester, [Disclosure(TYPE, task.patient)], is_admitted=True)
             ):
                 raise Refused("gateway.not_found", "no such task is visible to you")
             return await fhir_response(request, _entry(application, task).resource)

@@ -15,11 +15,13 @@ from consilium.client.operations.identity import identity
 from consilium.client.operations.records import records
 from consilium.config.sections import GatewaySection
 from consilium.gateway.app import server
+from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.enforcement import OPEN_ROUTES
 from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.smart import scopes
+from consilium.gateway.smart.clients import PORTAL
 from consilium.gateway.smart.requesters import TokenAskers
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
@@ -127,3 +129,58 @@ async def test_every_route_passes_the_gate(database, tmp_path):
                 if (found := await refusal(route.method, path, token)) != code:
                     bypasses.append((route.method, routes[route], token, found))
         assert bypasses == []
+
+
+async def test_a_role_without_a_licence_opens_no_chart_route(database, tmp_path):
+    tokens = {}
+    async with complete_gateway(database, tmp_path, tokens) as (app, http, care):
+        clerk = wallet_of("lee")
+        await records.enrol(care.north, "practitioner", clerk)
+        await care.tick()
+        tokens["clerk"] = FhirRequester(
+            care.session(clerk), scopes=scopes.read("user/*.cruds"), client=PORTAL
+        )
+        StaffRoles(database).assign(clerk.identity, ["recovery.receptionist"])
+
+        async def is_refused(method, path):
+            async with http.request(method, path, headers={"Authorization": "Bearer clerk"}) as response:
+                return response.status == 403 and "gateway.no_licence" in await response.text()
+
+        allowed = set()
+        for route in app.router.routes():
+            template = route.resource.canonical.removesuffix("{slash}")
+            if template in OPEN_ROUTES or route.method == "HEAD":
+                continue
+            is_application = route.handler in app[ROUTE_OPTIONS] or template.startswith("/staff/desk/")
+            if await is_refused(route.method, await path_to(app, route)):
+                assert not is_application, template
+            elif not is_application:
+                allowed.add(f"{route.method} {template}")
+        assert allowed == {
+            "GET /apps/permissions",
+            "GET /fhir/$lists",
+            "GET /fhir/AuditEvent/$proof",
+            "GET /fhir/AuditEvent/{id}",
+            "GET /fhir/AuditEvent/{id}/$receipt",
+            "GET /fhir/Task/{id}",
+            "GET /fhir/{type}",  # The search for AuditEvents has a route of its own.
+            "GET /smart/shift",
+            "GET /staff/handovers",
+            "GET /staff/patients",
+            "GET /staff/people",
+            "GET /staff/review",
+            "GET /staff/review/access",
+            "GET /staff/review/{number}",
+            "GET /staff/unfinished",
+            "POST /smart/shift",
+            "POST /staff/patients",
+            "POST /staff/review/{number}",
+        }
+        assert not await is_refused("GET", "/fhir/Patient?name:contains=ada&_count=5")
+        assert not await is_refused("GET", f"/fhir/Practitioner/{clerk.identity.hex()}")
+        for query in (
+            "Condition?patient=1",
+            "Patient?_has:Condition:patient:code=1",
+            "Patient?_revinclude=*",
+        ):
+            assert await is_refused("GET", f"/fhir/{query}")

@@ -2,14 +2,17 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from consilium.client.operations.consent import consent
+from consilium.client.operations.network import credentials
 from consilium.client.operations.records import erasure, records
 from consilium.contracts.access.consent import Provision
+from consilium.gateway.applications.roles import StaffRoles
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.gate.disclosures import Disclosure, declare
 from consilium.gateway.gate.gate import Gate
@@ -19,7 +22,7 @@ from consilium.gateway.rest.authentication import authenticate_request
 from consilium.gateway.smart import scopes
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
-from consilium.testkit.memory.network import empty_network
+from consilium.testkit.memory.network import EVERY_ROLE, empty_network
 from tests.unit.gateway.endpoints import PATIENT, TOKEN, FakeAskers
 
 pytestmark = pytest.mark.integration
@@ -82,7 +85,7 @@ async def test_reads_are_rate_limited_and_writes_are_not():
 
 @pytest.fixture
 async def care():
-    async with empty_network() as network:
+    async with empty_network(EVERY_ROLE) as network:
         await network.admit_petra()
         await records.enrol(network.north, "practitioner", wallet_of("lee"))
         yield network
@@ -157,3 +160,54 @@ async def test_without_the_node_the_last_result_applies_and_writes_continue(care
     assert await gate.withheld(lee, unknown, is_write=True) == set()
     with pytest.raises(Refused, match=r"gateway\.unreachable"):
         await gate.withheld(lee, unknown)
+
+
+def gate_with_roles(care, database):
+    roles, limits = StaffRoles(database), LedgerLimits(care.north)
+    lee = FhirRequester(care.session(wallet_of("lee")), client="portal")
+    return Gate(limits, has_had_role=partial(database.query_grouped, roles.has_had_role)), roles, limits, lee
+
+
+async def test_a_role_ends_the_access_of_a_person_without_a_licence(care, database):
+    gate, roles, _, lee = gate_with_roles(care, database)
+    notification = [Disclosure("Observation", care.petra.identity)]
+    await care.tick()
+    roles.assign(lee.session.identity, [])
+    await gate.admit(lee, is_read=True)
+    for held in (["claims.billing-clerk"], []):
+        roles.assign(lee.session.identity, held)
+        with pytest.raises(Refused, match=r"gateway\.no_licence"):
+            await gate.admit(lee, is_read=False)
+        assert await gate.withheld(replace(lee, automated=True), notification) == set(notification)
+        await gate.admit(lee, is_read=True, uses_chart=False)
+        await gate.admit(replace(lee, is_service=True), is_read=True)
+
+
+@pytest.mark.parametrize("ending", ["expired", "revoked"])
+async def test_a_role_needs_a_licence_that_is_still_valid(care, database, ending):
+    gate, roles, limits, lee = gate_with_roles(care, database)
+    roles.assign(lee.session.identity, ["prescription.prescriber"])
+    until_ms = care.node.clock.now_ms() + 60_000
+    licence, _ = await credentials.issue(care.west, lee.session.identity, "licence", until_ms)
+    await care.tick()
+    await gate.admit(lee, is_read=True)
+    if ending == "revoked":
+        await credentials.revoke(care.west, licence)
+    else:
+        care.node.clock.wall_ms += 120_000
+    await care.tick()
+    limits.close_of(lee.session.identity)
+    assert await gate.lacks_licence(lee)
+
+
+async def test_a_licence_that_was_never_checked_opens_nothing_without_the_node(care, database, monkeypatch):
+    gate, roles, _, lee = gate_with_roles(care, database)
+    roles.assign(lee.session.identity, ["prescription.prescriber"])
+
+    async def unreachable(*_):
+        raise Refused("rpc.unreachable")
+
+    for method in ("state", "states"):
+        monkeypatch.setattr(care.north.rpc, method, unreachable)
+    with pytest.raises(Refused, match=r"gateway\.unreachable"):
+        await gate.admit(lee, is_read=True)

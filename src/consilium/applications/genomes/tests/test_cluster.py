@@ -92,7 +92,7 @@ async def test_bcftools_reads_exactly_the_permitted_gene_and_nothing_after_revoc
         return len([one async for one in events_of(cluster.clients[0], ["access.decided"], patient)])
 
     async with gateway_of(cluster, 3) as gateway:
-        doctor = await gateway.person("Genome Reader", "genomes.reader")
+        doctor = await gateway.person("Genome Reader", "genomes.reader", licensed=True)
         path, reader = f"/apps/genomes/variants/{patient.hex()}", doctor.wallet.identity.hex()
         unknown = await doctor.get(f"/apps/genomes/variants/{'0' * 32}")
         assert (unknown.status, unknown.json["htsget"]["error"]) == (404, "NotFound")

@@ -48,7 +48,7 @@ def routes(parts: RouteDependencies, lists: PatientListStore) -> list[web.RouteD
     async def every(request: web.Request) -> web.StreamResponse:
         asker = await parts.asker(request, "r", KINDS[0])
         require_all_patients(asker, KINDS[0])
-        found = await lists.database.query(lists.all)
+        found = [] if await request.app[GATE].lacks_licence(asker) else await lists.database.query(lists.all)
         base = base_of(request)
         entries = [
             {
