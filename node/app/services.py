@@ -1,4 +1,4 @@
-"""Build the parts of a node that run beside the kernel, and list their background tasks."""
+"""Build the parts of a node that run outside the kernel, and list their background tasks."""
 
 from __future__ import annotations
 
