@@ -1,4 +1,4 @@
-// Grants and lists consents for single genes, like operations/permissions.py.
+// Grants and lists consents for single genes, like client/gene_permissions.py.
 
 import { toBase64 } from "consilium-web/client/base64.js";
 import { SINGLE_USE, encrypt, sealTo } from "consilium-web/client/boxes.js";
