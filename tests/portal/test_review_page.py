@@ -45,6 +45,8 @@ async def test_a_reviewer_and_an_operator_empty_the_queue(
             "staff", "add", one.label, one.identity.hex(), "--node", str(node), "--name", one.label, "--yes"
         )
     port = reserved_port()
+    with (node / "consilium.toml").open("a") as configuration:
+        configuration.write('\n[[intake.hl7_senders]]\nunsupported_types = "hold"\n')
     async with endpoint_of(
         cluster, 1, None, NO_PASSWORD, mllp_port=str(port), reviewers=lee.identity.hex()
     ) as endpoint:

@@ -624,6 +624,12 @@ class Hl7Sender(Section, frozen=True):
     ] = ""
     processing_id: Annotated[Literal["", "P", "T", "D"], Meta(description="The accepted MSH-11.")] = ""
     charset: Annotated[str, Meta(max_length=64, description="The character set, overriding MSH-18.")] = ""
+    acknowledgements: Annotated[
+        Literal["", "one", "both"], Meta(description="Whether AA follows CA if a message asks for both.")
+    ] = ""
+    unsupported_types: Annotated[
+        Literal["", "reject", "hold"], Meta(description="What MLLP does with an unsupported message type.")
+    ] = ""
 
     def __post_init__(self) -> None:
         time_zone_of(self.time_zone)

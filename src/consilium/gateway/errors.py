@@ -223,8 +223,9 @@ AREAS: Final = {
             "`processing_id` in the sender's profile there.",
         ),
         "mllp.other_kind": CatalogueEntry(
-            "No converter exists for this message type.",
-            "The message is kept in the review queue. Discard it there, and filter its type out of the interface.",
+            "This message type is not supported.",
+            "Filter this type out of the interface. To keep such messages for review, set `unsupported_types` to "
+            "`hold` in the sender's profile.",
         ),
         "mllp.other_version": CatalogueEntry(
             "MSH-12 is not an HL7 version 2 number.",

@@ -31,6 +31,7 @@ _ERRORS: Final = {
     207: "Application internal error",
 }
 _PLACES: Final = {
+    "mllp.other_kind": (200, "MSH-9"),
     "mllp.other_version": (203, "MSH-12"),
     "mllp.not_production": (202, "MSH-11"),
     "mllp.unnumbered": (101, "MSH-10"),
@@ -56,8 +57,8 @@ _CAUSES: Final = {
     "review.full": "The message needs review, and the review queue is full. Send it again later.",
 }
 """Replacements for catalogue texts that refer to files instead of messages."""
-_UNSUPPORTED: Final = frozenset({"mllp.other_version", "mllp.not_production"})
-"""The errors in MSH-11 and MSH-12, which are the only ones that the enhanced mode answers with CR."""
+_UNSUPPORTED: Final = frozenset({"mllp.other_kind", "mllp.other_version", "mllp.not_production"})
+"""The errors in MSH-9, MSH-11 and MSH-12, which are the only ones that the enhanced mode answers with CR."""
 _WARNINGS: Final = {
     items.IDENTITY_CONFLICT: (204, "PID-3", "The patient is uncertain. The message is held for review."),
     items.MERGE: (0, "MSH-9", "No chart was changed. The message is held for review."),
@@ -89,13 +90,16 @@ class _Error(NamedTuple):
     text: str
 
 
-def accepted(header: Header, findings: Sequence[Finding] = ()) -> list[bytes]:
-    """Return the acknowledgements that the sender wants for a durably stored message: CA, AA, both or none.
+def accepted(header: Header, findings: Sequence[Finding] = (), *, both: bool = False) -> list[bytes]:
+    """Return the acknowledgements that the sender wants for a durably stored message: CA, AA or none.
 
-    Each finding becomes a warning in the last of them.
+    AA follows CA only if `both` is set, because a sender that reads one answer would take it for the next message's.
+    Each finding becomes a warning in the last acknowledgement.
     """
     levels = {ACCEPT: "CA", APPLICATION: "AA"}
-    codes = [code for level, code in levels.items() if header.wants(level, is_success=True)]
+    codes = [code for level, code in levels.items() if header.wants(level, is_success=True)][
+        : 2 if both else 1
+    ]
     warnings = list(dict.fromkeys(one for finding in findings for one in _warnings(finding)))
     return [_message(header, code, warnings if code == codes[-1] else ()) for code in codes]
 

@@ -100,10 +100,11 @@ class MessageHandler:
             return await self._reject(Header(), Refused("bundle.bad_message"), frame), None
         if header.is_answer:
             return [], None
+        profile = self._senders.select(header.names(3), header.names(4))
         try:
             if fault is not None:
                 raise fault
-            header.require_acceptable(self._senders.select(header.names(3), header.names(4)).processing_id)
+            header.require_acceptable(profile)
             delivered = await self._delivery.deliver(message, header, self._clock_ms())
             numbers = await asyncio.to_thread(self._hold, delivered) if delivered.findings else []
         except Refused as refusal:
@@ -111,7 +112,9 @@ class MessageHandler:
         for finding, number in zip(delivered.findings, numbers, strict=True):
             self._warn("mllp.held", finding.kind, header, item=number)
         await self._record(header, frame, delivered, "", numbers)
-        return acknowledgements.accepted(header, delivered.findings), None
+        return acknowledgements.accepted(
+            header, delivered.findings, both=profile.reads_both_acknowledgements
+        ), None
 
     def _hold(self, delivered: Delivered) -> list[int]:
         """Store a message's findings in one transaction, and return their numbers in the review queue."""

@@ -9,6 +9,8 @@ import re
 from dataclasses import dataclass, field
 from typing import Final
 
+from consilium.ingest.readers.hl7v2 import message_types
+from consilium.ingest.readers.hl7v2.profiles import SenderProfile
 from consilium.ledger.errors import Refused
 
 ACCEPT: Final = 15
@@ -47,21 +49,23 @@ class Header:
         """Return the local name and the universal id in a field that names a system, such as MSH-3."""
         return [one.decode("utf-8", "replace") for one in self.raw(number).split(self.separators[:1])[:2]]
 
-    def require_acceptable(self, processing_id: str) -> None:
-        """Check the version, the processing id and the control ID.
+    def require_acceptable(self, profile: SenderProfile) -> None:
+        """Check the version, the processing id, the control ID and the message type against the sender's profile.
 
-        `processing_id` is that of the sender's profile. Without one, MSH-11 must be P or empty.
+        If the profile sets no processing id, MSH-11 must be P or empty.
 
         Raises:
-            Refused: `mllp.other_version`, `mllp.not_production` or `mllp.unnumbered`.
+            Refused: `mllp.other_version`, `mllp.not_production`, `mllp.unnumbered` or `mllp.other_kind`.
         """
         version = self.text(12)
         if version and not _VERSION.fullmatch(version):
             raise Refused("mllp.other_version")
-        if (self.text(11).upper() or _PRODUCTION) != (processing_id or _PRODUCTION):
+        if (self.text(11).upper() or _PRODUCTION) != (profile.processing_id or _PRODUCTION):
             raise Refused("mllp.not_production")
         if not self.text(10):
             raise Refused("mllp.unnumbered")
+        if self.text(9).upper() not in message_types.SUPPORTED and not profile.holds_unsupported_types:
+            raise Refused("mllp.other_kind")
 
     @property
     def is_answer(self) -> bool:

@@ -20,6 +20,8 @@ from tests.unit.gateway.mllp.conftest import Desk
 from tests.unit.ingest.readers.hl7v2.messages import PERSON, header, message, result, segment
 
 SECRET = "Hodgkin"
+BOTH = SenderProfiles([Hl7Sender(application="LAB", acknowledgements="both")])
+HOLD = SenderProfiles([Hl7Sender(application="LAB", unsupported_types="hold")])
 
 
 def with_header(said: dict[int, str]) -> str:
@@ -46,6 +48,9 @@ async def test_accepted(desk):
 @pytest.mark.parametrize(
     ("said", "code", "place"),
     [
+        ({9: "QRY^A19"}, "AR", "MSH^1^9|200^"),
+        ({9: "DFT^P03"}, "AR", "MSH^1^9|200^"),
+        ({9: "DFT^P03", 15: "AL"}, "CR", "MSH^1^9|200^"),
         ({12: "3.0"}, "AR", "MSH^1^12|203^"),
         ({11: "T"}, "AR", "MSH^1^11|202^"),
         ({10: ""}, "AE", "MSH^1^10|101^"),
@@ -110,8 +115,11 @@ MODES = [
 ]
 
 
-async def test_both_acknowledgement_modes(desk):
-    for accept, application, *expected in MODES:
+@pytest.mark.parametrize("reads_both", [False, True])
+async def test_both_acknowledgement_modes(database, reads_both):
+    desk = Desk(database, senders=BOTH) if reads_both else Desk(database)
+    for accept, application, *answers in MODES:
+        expected = answers if reads_both else [answer.replace("CA AA", "CA") for answer in answers]
         mode = {15: accept, 16: application}
         text = with_header(mode)
         sent = (text, text.replace("\rPID", "\rZID"), with_header(mode | {11: "T"}))
@@ -122,14 +130,23 @@ async def test_both_acknowledgement_modes(desk):
         assert found == expected, mode
 
 
-async def test_the_application_acknowledgement_is_a_message_of_its_own(desk):
+async def test_the_application_acknowledgement_is_a_message_of_its_own(database):
+    desk = Desk(database, senders=BOTH)
     first, second, _ = (await desk.answer(with_header({15: "AL", 16: "AL"}))).split("\x1c\r")
     accept, application = (one.split("\r")[0].split("|") for one in (first, second))
     assert (accept[14:], application[14:]) == ([], ["NE", "NE"])
     assert accept[9] != application[9]
 
 
-async def test_another_message_type_is_acknowledged_once_it_is_held(desk, monkeypatch):
+async def test_a_profile_can_accept_billing_messages(database):
+    desk = Desk(database, senders=HOLD)
+    assert "MSA|AR|" in await desk.answer(with_header({3: "RIS", 9: "DFT^P03"}))
+    await desk.send(with_header({9: "DFT^P03"}))
+    assert desk.road.one("Observation")
+
+
+async def test_another_message_type_is_acknowledged_once_it_is_held(database, monkeypatch):
+    desk = Desk(database, senders=HOLD)
     text = with_header({9: "QRY^A19"})
     monkeypatch.setattr(store, "OPEN_ITEMS_MAX", 0)
     assert "MSA|AR|1\rERR||MSH^1^|207^Application internal error^HL70357|E|review.full" in await desk.answer(
@@ -156,7 +173,7 @@ async def test_a_profile_sets_the_processing_id(database):
 
 async def test_every_message_is_audited_without_its_content(database):
     trail = AuditTrail(database, b"H" * 16)
-    desk = Desk(database, audit=trail)
+    desk = Desk(database, audit=trail, senders=HOLD)
     for text in (result(), with_header({9: "QRY^A19"}), with_header({11: "T"})):
         await desk.taking.answer(Frame(text.encode(), host="192.0.2.7"))
     await asyncio.gather(*trail._storing)

@@ -12,6 +12,7 @@ import pytest
 
 from consilium.client.operations.charts import linking
 from consilium.client.operations.network.history import records_of
+from consilium.config.sections import Hl7Sender
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.gateway.audit.trail import AuditTrail
 from consilium.gateway.mllp.frames import Frame
@@ -23,7 +24,7 @@ from consilium.gateway.review.replay import Replayer
 from consilium.gateway.review.service import Reviewer, ReviewService
 from consilium.ingest import backlog
 from consilium.ingest.queue.api import Change
-from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES
+from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.review import items
 from consilium.ingest.review.bundles import encode_changes
@@ -61,7 +62,8 @@ class Office:
         self.service = ReviewService(self.queue, Reviewer("Ann", b"A" * 16), self.trail)
         self.replayer = Replayer(self.queue, hospital.road, self.session, NO_PROFILES)
         names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(database)
-        self.handler = MessageHandler(hospital.road, names, store, wall_ms, lambda claim: None)
+        senders = SenderProfiles([Hl7Sender(unsupported_types="hold")])
+        self.handler = MessageHandler(hospital.road, names, store, wall_ms, lambda claim: None, senders)
         self.wallets = ManagedWallets(database)
 
     async def send(self, text: str) -> str:

@@ -20,6 +20,8 @@ class SenderProfile:
         assigning_authority: The issuer of record numbers that name none. If it is empty, the sender is the issuer.
         processing_id: The value that MSH-11 must have, or an empty string if no profile sets it.
         charset: The Python codec that overrides MSH-18, or an empty string.
+        reads_both_acknowledgements: Whether the sender reads an AA that follows a CA.
+        holds_unsupported_types: Whether the MLLP listener accepts a message of an unsupported type.
     """
 
     time_zone: ZoneInfo | None = None
@@ -27,6 +29,8 @@ class SenderProfile:
     assigning_authority: str = ""
     processing_id: str = ""
     charset: str = ""
+    reads_both_acknowledgements: bool = False
+    holds_unsupported_types: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +65,8 @@ class SenderProfiles:
             _first([one.assigning_authority for one in matching]),
             _first([one.processing_id for one in matching]),
             _first([one.charset for one in matching]),
+            _first([sender.acknowledgements for sender in matching]) == "both",
+            _first([sender.unsupported_types for sender in matching]) == "hold",
         )
 
 
