@@ -15,13 +15,14 @@ from consilium.appkit.cli.inputs import identity_id
 from consilium.appkit.cli.output import Answer, example, table
 from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
-from consilium.cli.gateway.database import database_of, require_in_backup
+from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
 from consilium.gateway.smart.clients import (
     PATIENT_APP_SCOPE,
     PATIENT_REQUEST,
     SERVICE_SCOPE,
     STANDARD_SCOPE,
     Client,
+    describe_client,
     digest_secret,
 )
 from consilium.gateway.smart.keysets import JSON_BYTES_MAX, key_set
@@ -128,6 +129,13 @@ def add(
             "Accept its CDS Hooks tokens with this issuer, and trust it to name the staff member who reads.",
         ),
     ] = "",
+    strict_search: Annotated[
+        bool,
+        option(
+            "--strict-search",
+            "Apply IHE PDQm's rules to its Patient searches, and never ignore an unsupported search modifier.",
+        ),
+    ] = False,
 ) -> Answer:
     """Register a client application with a node's FHIR gateway. The change takes effect without a restart."""
     is_address = keys.startswith(("http://", "https://"))
@@ -149,21 +157,26 @@ def add(
         offline=offline,
         outcome_as_tag=outcome_as_tag,
         cds_issuer=cds_issuer,
+        strict_search=strict_search,
     )
     with _clients(node) as clients:
         clients.add(client)
-    return Answer(_client_json(client), f"{client.name} is registered as {client.id}")
+    return Answer(describe_client(client), f"{client.name} is registered as {client.id}")
 
 
 @app.command("list", epilog=example("consilium gateway clients list --node demo/node-1"))
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
     """List the client applications that are registered with a node's FHIR gateway."""
-    with _clients(node) as clients:
-        found = sorted(clients.all().values(), key=lambda one: one.id)
-    rows = [(one.id, one.name, _kind(one), one.scope) for one in found]
+    from consilium.node.services.gateway_registrations import list_clients
+
+    found = listing_of(node, "clients", list_clients)
+    rows = [
+        (client["id"], client["name"], client["kind"], client.get("scope", STANDARD_SCOPE))
+        for client in found
+    ]
     shown = table(f"{len(found)} applications", ("id", "name", "kind", "allowed scopes"), rows)
-    return Answer([_client_json(one) for one in found], shown)
+    return Answer(found, shown)
 
 
 @app.command("remove", epilog=example("consilium gateway clients remove growth --node demo/node-1"))
@@ -186,14 +199,3 @@ def _public_keys(path: Path) -> dict[str, Any]:
         raise Refused("smart.bad_keys", f"{path}: {error}") from None
     key_set(found, str(path))
     return found
-
-
-def _kind(client: Client) -> str:
-    if client.is_service:
-        return "service"
-    return "public" if client.is_public else "with a key" if client.has_keys else "with a secret"
-
-
-def _client_json(client: Client) -> dict[str, Any]:
-    shown = msgspec.to_builtins(msgspec.structs.replace(client, secret_digest=""))
-    return {**shown, "id": client.id, "kind": _kind(client)}

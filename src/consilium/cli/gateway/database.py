@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from consilium.cli.context.nodes import node_config, wallet_of
+from consilium.cli.context.nodes import node_config, target, wallet_of
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 
@@ -24,6 +25,31 @@ def database_of(folder: Path, wallet: Wallet | None = None) -> Database:
 
     config = node_config(folder)
     return open_database(config, wallet or wallet_of(config))
+
+
+def listing_of(
+    folder: Path, name: str, read: Callable[[Database], list[dict[str, Any]]]
+) -> list[dict[str, Any]]:
+    """Return the gateway's `clients` or `staff` from the database or, without its passphrase, from the running node.
+
+    Raises:
+        Refused: As `database_of`.
+    """
+    try:
+        with database_of(folder) as database:
+            return read(database)
+    except Refused as refusal:
+        if refusal.code != "cli.no_passphrase":
+            raise
+        try:
+            return asyncio.run(_ask_node(folder, name))
+        except Refused as failure:
+            raise Refused(refusal.code, f"{refusal.detail}, or start the node ({failure.code})") from None
+
+
+async def _ask_node(folder: Path, name: str) -> list[dict[str, Any]]:
+    async with target(str(folder)).client() as rpc:
+        return (await rpc.ask(f"gateway.{name}", {}, dict[str, list[dict[str, Any]]], privileged=True))[name]
 
 
 def require_in_backup(database: Database) -> None:

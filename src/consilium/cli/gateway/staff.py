@@ -18,7 +18,7 @@ from consilium.appkit.cli.parameters import argument, option
 from consilium.appkit.cli.runner import reported, reported_lookup
 from consilium.appkit.cli.signing import institution, signed
 from consilium.cli.context.nodes import config_of
-from consilium.cli.gateway.database import database_of, require_in_backup
+from consilium.cli.gateway.database import database_of, listing_of, require_in_backup
 from consilium.cli.identity.staff import note_name
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
@@ -171,13 +171,11 @@ async def renew(session: Session, chosen: Node) -> Answer:
 @reported_lookup
 def list_(node: options.NodeFolder) -> Answer:
     """List the logins of a node's FHIR gateway and their practitioners."""
-    with _logins(node) as store:
-        people = store.people()
-    value = [
-        {"subject": one.subject, "practitioner": one.practitioner.hex(), "name": one.name} for one in people
-    ]
-    rows = [(one.subject, one.practitioner.hex(), one.name) for one in people]
-    return Answer(value, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
+    from consilium.node.services.gateway_registrations import list_staff
+
+    people = listing_of(node, "staff", list_staff)
+    rows = [(person["subject"], person["practitioner"], person["name"]) for person in people]
+    return Answer(people, table(f"{len(people)} people", ("subject", "practitioner", "name"), rows))
 
 
 @app.command("remove", epilog=example("consilium gateway staff remove grace --node demo/node-1"))

@@ -91,6 +91,7 @@ class FhirRequester:
         is_patient_app: Whether the patient authorised the application. `session` then signs as the patient's guest.
         outcome_as_tag: Whether search results carry the outcome in `Bundle.meta.tag` instead of an entry.
         is_service: Whether it is a registered backend service. `session` then signs as its responsible person.
+        strict_search: Whether searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
     """
 
     session: Session
@@ -110,6 +111,8 @@ class FhirRequester:
     def is_development_token(self) -> bool:
         """Whether the request carries the token of a gateway that has no logins."""
         return not self.client and isinstance(self.scopes, UnrestrictedScopes)
+
+    strict_search: bool = False
 
     @property
     def sender(self) -> bytes:

@@ -9,7 +9,7 @@ import asyncio
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from consilium.gateway.charts.chart import Charts, Entry, OpenChart
 from consilium.gateway.core import request_facts
@@ -22,6 +22,7 @@ from consilium.gateway.search.matching import places
 from consilium.gateway.search.pages import Page
 from consilium.gateway.search.projection import SUBSETTED
 from consilium.gateway.search.query import Comparison, Criterion, Missing, Query, parse
+from consilium.gateway.search.routes import SearchScope
 from consilium.ledger.errors import Refused
 
 TRANSACTIONS: Final[Mapping[str, str]] = {
@@ -32,6 +33,10 @@ TRANSACTIONS: Final[Mapping[str, str]] = {
 _PATIENT_IDENTIFIER: Final = re.compile(r"(?:patient|subject|beneficiary)(?::Patient)?\.identifier")
 _LIMITS: Final = ("gateway.too_costly", "gateway.too_often", "gateway.unreachable")
 """The errors that keep a search from covering more than the open charts."""
+_INDEX_NOT_SEARCHED: Final = (
+    "The institution's patient index was not searched, so this result covers only your open charts. Do not conclude "
+    "that a patient is new."
+)
 
 
 class PatientSearch:
@@ -47,11 +52,12 @@ class PatientSearch:
 
     async def charts_for(
         self, requester: FhirRequester, query: Query, opened: Sequence[OpenChart]
-    ) -> list[OpenChart] | None:
+    ) -> SearchScope | None:
         """Return the charts that a search covers, or None if it does not describe a patient.
 
         Raises:
-            Refused: `gateway.not_found` for an unknown identifier domain, or as `PatientDirectory.candidates`.
+            Refused: `gateway.not_found` for an unknown identifier domain in a strict search, or as
+                `PatientDirectory.candidates`.
         """
         is_direct = query.type == "Patient"
         chained = [
@@ -64,22 +70,22 @@ class PatientSearch:
             return None
         opened = await self._directory.findable_charts(requester, opened)
         if criteria is None:
-            return list(opened)
+            return SearchScope(opened)
         wanted = _own_criteria(query if is_direct else parse("Patient", chained))
-        if is_direct:
+        if is_direct and requester.strict_search:
             await self._require_domains(requester, requested_domains(query.given), opened)
         try:
             found = await self._matching(requester, wanted, criteria, opened)
         except Refused as refusal:
-            if refusal.code not in _LIMITS or not await asyncio.to_thread(
-                _can_answer, opened, wanted, criteria
-            ):
+            if refusal.code not in _LIMITS or not opened:
                 raise
-            # Earlier releases searched only the open charts, so a search that they can answer must still succeed.
-            return [replace(one, is_incomplete=True) for one in opened]
+            if requester.strict_search and not await asyncio.to_thread(_can_answer, opened, wanted, criteria):
+                raise
+            # Earlier releases searched only the open charts, so that search must still succeed.
+            return SearchScope(opened, [_index_warning(refusal)])
         if not is_direct or query.including or len(wanted) < len(query.criteria):
             found = await self._charts.open_many(requester, [one.patient for one in found])
-        return [*opened, *found]
+        return SearchScope([*opened, *found])
 
     def restricted(self, page: Page) -> Page:
         """Remove the identifiers outside the domains that a Patient search has asked for, if it has."""
@@ -108,6 +114,18 @@ class PatientSearch:
             detail = f"no patient has an identifier in the domain {min(unknown)[:200]}"
             status = ErrorStatus(404, "not-found", severity="warning")
             raise HttpError("gateway.not_found", detail, status, remedy="targetSystem not found")
+
+
+def _index_warning(refusal: Refused) -> dict[str, Any]:
+    """Return the Bundle entry that says why a search covered only the open charts."""
+    issue = {
+        "severity": "warning",
+        "code": "incomplete",
+        "details": {"text": _INDEX_NOT_SEARCHED},
+        "diagnostics": f"{refusal.code}: {refusal.words}",
+    }
+    outcome = {"resourceType": "OperationOutcome", "id": "incomplete-index", "issue": [issue]}
+    return {"resource": outcome, "search": {"mode": "outcome"}}
 
 
 def _has_match(chart: OpenChart, wanted: Sequence[Criterion]) -> bool:

@@ -5,6 +5,7 @@ Source: FHIR R4 bundle.html#searchset, search.html#3.1.1.4.5.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 from urllib.parse import urlencode
 
@@ -19,7 +20,13 @@ CURSOR: Final = "_cursor"
 
 
 def bundle_of(
-    page: Page, base: str, address: str, cursor: str | None, *, is_incomplete: bool = False
+    page: Page,
+    base: str,
+    address: str,
+    cursor: str | None,
+    *,
+    is_incomplete: bool = False,
+    warnings: Sequence[dict[str, Any]] = (),
 ) -> dict[str, Any]:
     """Return a page's Bundle. `address` is the search URL without its query, and `cursor` leads to the next page."""
     query = page.query
@@ -29,6 +36,7 @@ def bundle_of(
             *(_entry(one, query, base, "match") for one in page.matches),
             *(_entry(one, query, base, "include") for one in page.included),
             *ignored_entries(query.ignored),
+            *warnings,
         ],
         f"{address}?{urlencode(query.given)}".rstrip("?"),
         page.total if query.total or is_count else None,
@@ -38,6 +46,7 @@ def bundle_of(
     if is_count:
         warnings = [
             *ignored_entries(query.ignored),
+            *warnings,
             *([partial_results.missing_entry()] if is_incomplete else []),
         ]
         del bundle["entry"]

@@ -1,7 +1,7 @@
 """Parse FHIR search parameters into a query.
 
-Invalid values are rejected, because ignoring them would give misleading results. So are unsupported modifiers, as FHIR
-requires. Unknown parameters are rejected unless the client requests lenient handling.
+Invalid values are rejected, because ignoring them would give misleading results. Unknown parameters and unsupported
+modifiers are rejected unless the client requests lenient handling.
 
 Source: FHIR R4 search.html.
 """
@@ -119,6 +119,10 @@ class UnsupportedParameter(Refused):
     """An unknown parameter, which lenient handling ignores."""
 
 
+class UnsupportedModifier(Refused):
+    """An unsupported modifier. Lenient handling ignores its whole parameter."""
+
+
 def parse(
     resource_type: str,
     given: Sequence[tuple[str, str]],
@@ -126,8 +130,12 @@ def parse(
     base: str = "",
     now_ms: int = 0,
     lenient: bool = False,
+    strict_modifiers: bool = False,
 ) -> Query:
-    """Parse URL-decoded search parameters. `base` is the endpoint's URL. Raises Refused `search.*`."""
+    """Parse URL-decoded search parameters. `base` is the endpoint's URL. Raises Refused `search.*`.
+
+    `strict_modifiers` rejects an unsupported modifier even if handling is `lenient`, as FHIR requires.
+    """
     _require_bounds(given)
     reader = _Reader(base, now_ms)
     query = Query(resource_type)
@@ -140,6 +148,10 @@ def parse(
             _read(reader, query, name, value)
         except UnsupportedParameter:
             if value and not lenient:
+                raise
+            query.ignored.append(name)
+        except UnsupportedModifier:
+            if strict_modifiers or not lenient:
                 raise
             query.ignored.append(name)
         else:
@@ -162,7 +174,7 @@ def _unknown(detail: str) -> Refused:
 
 
 def _unsupported_modifier(name: str, modifier: str) -> Refused:
-    return Refused("search.unsupported", f"{name} does not support the modifier :{modifier[:40]}")
+    return UnsupportedModifier("search.unsupported", f"{name} does not support the modifier :{modifier[:40]}")
 
 
 def _read(reader: _Reader, query: Query, name: str, value: str) -> None:

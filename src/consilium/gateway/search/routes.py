@@ -12,7 +12,7 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 from urllib.parse import parse_qsl, urlencode
 
 from aiohttp import hdrs, web
@@ -55,6 +55,13 @@ CURSORS: Final = web.AppKey("cursors", Cursors)
 """The cursors that all of an institution's gateways can read. Without this key, each set of routes has its own."""
 
 
+class SearchScope(NamedTuple):
+    """The charts that a search covers, and Bundle entries that warn of what it does not cover."""
+
+    charts: Sequence[OpenChart]
+    warnings: Sequence[dict[str, Any]] = ()
+
+
 class PatientFinder(Protocol):
     """Extends searches to patients whose charts are not open. `gateway.ihe` implements it."""
 
@@ -64,12 +71,12 @@ class PatientFinder(Protocol):
 
     async def charts_for(
         self, requester: FhirRequester, query: Query, opened: Sequence[OpenChart]
-    ) -> list[OpenChart] | None:
+    ) -> SearchScope | None:
         """Return the charts to search instead of the `opened` ones, or None if the query describes no patient."""
         ...
 
     def restricted(self, page: Page) -> Page:
-        """Return a page without what the query has asked to omit."""
+        """Return a page without what the query has asked to omit under PDQm's rules."""
         ...
 
 
@@ -156,11 +163,12 @@ class _Searcher:
             base=base,
             now_ms=asker.session.clock_ms,
             lenient="handling=lenient" in request.headers.get("Prefer", "").replace(" ", ""),
+            strict_modifiers=asker.strict_search,
         )
         for searched in types_of(query):
             require_scope(asker, "s", searched)
         patient = request.match_info.get("patient")
-        charts = await self._charts_for(
+        charts, warnings = await self._charts_for(
             asker, query, patient, asked, senders.writes if senders else None, finder
         )
         may = partial(may_read, asker)
@@ -170,10 +178,10 @@ class _Searcher:
         if cursor is not None and (encoding := [one for one in given if one[0] in IGNORED]):
             cursor += f"&{urlencode(encoding)}"
         address = f"{base}/{kind}" if patient is None else f"{base}/Patient/{patient}/{kind}"
-        page = page if finder is None else finder.restricted(page)
+        page = finder.restricted(page) if finder and asker.strict_search else page
         is_incomplete = any(chart.is_incomplete for chart in charts)
         return await fhir_response(
-            request, bundle_of(page, base, address, cursor, is_incomplete=is_incomplete)
+            request, bundle_of(page, base, address, cursor, is_incomplete=is_incomplete, warnings=warnings)
         )
 
     def _after(
@@ -199,13 +207,13 @@ class _Searcher:
         asked: TranslatedSearch,
         writes: OwnWrites | None,
         finder: PatientFinder | None,
-    ) -> Sequence[OpenChart]:
+    ) -> SearchScope:
         source = writes or self._charts
         named = patients_of(query, with_foreign=True) if patient is None else [chart_of(patient)]
         if not named and asker.patient is not None:
             named = [asker.patient]
         if len(named) == 1:
-            return [await source.open(asker, named[0])]
+            return SearchScope([await source.open(asker, named[0])])
         charts = await source.open_many(asker, named or asked.patients) if named or asked.patients else []
         if not named:
             opened = [
@@ -214,13 +222,13 @@ class _Searcher:
             charts += opened if writes is None else [await writes.with_writes(asker, one) for one in opened]
             charts += await _open_subjects(source, asker, query, charts)
         found = None if named or finder is None else await finder.charts_for(asker, query, charts)
-        charts = charts if found is None else found
+        charts = charts if found is None else list(found.charts)
         if not named:  # The cache's order changes with every read, but all pages need the same order.
             charts = sorted(charts, key=lambda one: one.patient)
         request_facts.report(patients=[chart.patient for chart in charts])
         if not named and not charts and not asked.is_by_name and found is None:
             raise Refused("search.no_patient")
-        return charts
+        return SearchScope(charts, () if found is None else found.warnings)
 
 
 async def _open_subjects(

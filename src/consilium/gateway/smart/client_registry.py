@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import sqlalchemy as sa
 
 from consilium.database import Database, DatabaseTransaction, suspensions
 from consilium.gateway.shared import rows
-from consilium.gateway.smart.clients import PORTAL, PORTAL_PURPOSES, PORTAL_SCOPE, Client, validate_client
+from consilium.gateway.smart.clients import (
+    PORTAL,
+    PORTAL_PURPOSES,
+    PORTAL_SCOPE,
+    Client,
+    describe_client,
+    validate_client,
+)
 from consilium.gateway.smart.schema import CLIENT_ACCESS, CLIENTS, GRANTS, ORIGINS, SCHEMA
 from consilium.gateway.smart.store import lookup, revoke_grants
 from consilium.ledger.errors import Refused
@@ -40,6 +47,10 @@ class Clients:
             pages = transaction.pages(CLIENTS)
             found = [transaction.unpack(row.value, Client) for page in pages for row in page]
         return {one.id: one for one in found} | self._built_in
+
+    def listing(self) -> list[dict[str, Any]]:
+        """Return every client's description, ordered by id."""
+        return [describe_client(client) for _, client in sorted(self.all().items())]
 
     def find(self, identifier: str) -> Client | None:
         """Return a client by id, or None. Raises Refused `smart.suspended` after a restore without the journal."""

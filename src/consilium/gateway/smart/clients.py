@@ -71,6 +71,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
         offline: Whether it may have offline access in a staff member's name.
         outcome_as_tag: Whether its search results carry the outcome in `Bundle.meta.tag` instead of an entry.
         cds_issuer: The `iss` of its CDS Hooks tokens. Such a backend service may name the staff member who reads.
+        strict_search: Whether its searches follow PDQm's rules, and FHIR's rule for unsupported modifiers.
     """
 
     id: Annotated[str, Meta(pattern=f"^{_ID.pattern}$")]
@@ -90,6 +91,7 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     offline: bool = False
     outcome_as_tag: bool = False
     cds_issuer: Address = ""
+    strict_search: bool = False
 
     @property
     def has_keys(self) -> bool:
@@ -105,6 +107,16 @@ class Client(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defau
     def is_service(self) -> bool:
         """Whether the client is a backend service without a user."""
         return bool(self.answers)
+
+
+def describe_client(client: Client) -> dict[str, Any]:
+    """Return a registration as a JSON object, with its kind and without the digest of its secret."""
+    if client.is_service:
+        kind = "service"
+    else:
+        kind = "public" if client.is_public else "with a key" if client.has_keys else "with a secret"
+    fields = msgspec.to_builtins(msgspec.structs.replace(client, secret_digest=""))
+    return {**fields, "id": client.id, "kind": kind}
 
 
 def digest_secret(secret: str) -> str:

@@ -69,6 +69,7 @@ class TokenAskers:
             purposes=client.purposes,
             client=grant.client,
             outcome_as_tag=client.outcome_as_tag,
+            strict_search=client.strict_search,
             is_patient_app=bool(grant.guest_key),
             is_service=client.is_service and not grant.subject,
         )

@@ -209,6 +209,13 @@ class Store:
             ]
         return sorted(found, key=lambda one: one.subject)
 
+    def staff_listing(self) -> list[dict[str, str]]:
+        """Return all staff members as JSON objects without their keys, ordered by subject."""
+        return [
+            {"subject": person.subject, "practitioner": person.practitioner.hex(), "name": person.name}
+            for person in self.people()
+        ]
+
     def put_person(self, person: Person) -> None:
         """Add or replace a staff member, and revoke their existing tokens."""
         with self.database.write() as transaction:

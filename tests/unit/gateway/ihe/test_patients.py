@@ -61,6 +61,10 @@ async def pix(desk, query):
     return {one["valueIdentifier"]["value"] for one in parameters if one["name"] == "targetIdentifier"}
 
 
+def search_strictly(desk):
+    desk.endpoint.askers.one = replace(desk.endpoint.askers.one, strict_search=True)
+
+
 def issue(outcome):
     return tuple(outcome["issue"][0][name] for name in ("severity", "code", "diagnostics"))
 
@@ -100,6 +104,10 @@ async def test_every_pdqm_and_us_core_parameter_finds_a_patient(desk, people, fh
     assert ben.encode() in xml
     await desk.endpoint.get("Patient?given=Ben&_format=turtle", 406)
 
+    whole = await desk.search(f"Patient?identifier={RED}|")
+    assert [patient["identifier"] for patient in whole] == [NORA["identifier"]]
+    assert await found(desk, f"identifier={BLUE}|") == set()
+    search_strictly(desk)
     restricted = await desk.endpoint.get(f"Patient?family=Garcia&identifier={RED}|")
     assert (restricted["total"], restricted["entry"][0]["resource"]["identifier"]) == (
         1,
@@ -211,6 +219,7 @@ async def test_a_patient_who_denies_the_caller_changes_no_response(desk, monkeyp
 
     async def responses():
         desk.endpoint.askers.one = replace(colleague, session=care.session(lee), client="consumer")
+        search_strictly(desk)
         paths = [
             *(f"Patient?{one}" for one in ("family=Garcia&_count=1", "given=Nora&_summary=count")),
             *(f"Patient?identifier={one}" for one in (f"{RED}|", f"{MRN}|81221")),
@@ -244,6 +253,7 @@ async def test_a_cached_chart_does_not_reveal_a_patient_who_is_now_hidden(desk, 
     with mock.patch.object(Gate, "hidden_patients", hidden_patients):
         for query in ("Patient?", "Patient?given=Nora&", f"Observation?patient.identifier={RED}|R-94&"):
             assert (await desk.endpoint.get(f"{query}_summary=count"))["total"] == 0, query
+        search_strictly(desk)
         await desk.endpoint.get(f"Patient?identifier={RED}|", 404)
         await desk.endpoint.get(f"{PIX}{RED}|R-94", 400)
 
@@ -260,7 +270,7 @@ async def test_pages_across_patients_repeat_and_skip_nothing(desk, people, query
 
 
 @pytest.mark.parametrize("status", [400, 429])
-async def test_a_limit_does_not_fail_a_search_that_an_open_chart_answers(desk, people, monkeypatch, status):
+async def test_a_limit_does_not_fail_a_search_of_open_charts(desk, people, monkeypatch, status):
     if status == 400:
         monkeypatch.setattr(directory, "CANDIDATES_MAX", 0)
     else:
@@ -269,8 +279,15 @@ async def test_a_limit_does_not_fail_a_search_that_an_open_chart_answers(desk, p
         )
     await desk.endpoint.get(f"Patient/{people[0]}")
     bundle = await desk.endpoint.get("Patient?family=Garcia")
-    assert [one["resource"]["id"] for one in bundle["entry"][:2]] == [people[0], "incomplete"]
+    assert [one["resource"]["id"] for one in bundle["entry"][:2]] == [people[0], "incomplete-index"]
     assert len(await desk.search(f"Observation?patient.identifier={MRN}|81221,{MRN}|70115")) == 1
+    for query in ("given=Ben", "given=Ben&_summary=count"):
+        empty = await desk.endpoint.get(f"Patient?{query}")
+        (warning,) = empty["entry"][0]["resource"]["issue"]
+        assert (empty["total"], warning["severity"], warning["code"]) == (0, "warning", "incomplete")
+        assert "index was not searched" in warning["details"]["text"]
+    search_strictly(desk)
+    assert await found(desk, "family=Garcia") == {people[0]}
     await desk.endpoint.get("Patient?given=Ben", status)
 
 

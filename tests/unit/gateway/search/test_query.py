@@ -56,6 +56,15 @@ def test_too_many_parameters_are_refused_by_their_limit():
         parse("Observation", [("code", "x")] * (query.PARAMETERS_MAX + 1))
 
 
+@pytest.mark.parametrize("name", ["code:in", "encounter.status:above", "_count:exact", "_include:deep"])
+def test_lenient_handling_ignores_an_unsupported_modifier_unless_the_client_is_strict(name):
+    given = [(name, "1"), ("status", "final")]
+    query = parse("Observation", given, lenient=True)
+    assert (query.ignored, query.given, len(query.criteria)) == ([name], given[1:], 1)
+    with pytest.raises(Refused, match=r"search\.unsupported"):
+        parse("Observation", given, lenient=True, strict_modifiers=True)
+
+
 def test_who_is_lenient_has_what_is_unknown_ignored_and_nothing_else():
     read = parse("Observation", [("colour", "red"), ("code", "y")], lenient=True)
     assert read.ignored == ["colour"]

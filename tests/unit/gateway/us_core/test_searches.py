@@ -1,5 +1,6 @@
 """The single-patient requirements of US Core 6.1.0 and IPA 1.0, checked over HTTP."""
 
+from dataclasses import replace
 from itertools import product
 from xml.etree import ElementTree
 
@@ -159,7 +160,9 @@ async def test_each_resource_is_read_whole_and_its_references_resolve(client):
 
 
 @pytest.mark.parametrize("prefer", ["handling=strict", "handling=lenient"])
-async def test_an_unsupported_modifier_or_prefix_is_named_and_never_ignored(client, prefer):
+async def test_a_strict_search_names_an_unsupported_modifier_or_prefix(client, prefer, monkeypatch):
+    askers = client.endpoint.askers
+    monkeypatch.setattr(askers, "one", replace(askers.one, strict_search=prefer == "handling=lenient"))
     for query, named in (
         ("code:in=http://example.org/ValueSet/a", ":in"),
         ("code:below=2339", ":below"),
