@@ -17,8 +17,9 @@ AREAS: Final = {
         ),
         "cli.no_passphrase": CatalogueEntry(
             "The wallet needs a passphrase, but none was given and there is no terminal to prompt on.",
-            "Use `--passphrase-file FILE` (mode 0600), or set CONSILIUM_PASSPHRASE. A passphrase is never "
-            "an argument, because other users of the machine could see it.",
+            "If the command opens a node's wallet or database, set CONSILIUM_WALLET_PASSPHRASE or `[custodian] "
+            "passphrase_file`. For another wallet, use `--passphrase-file FILE` (mode 0600), or set "
+            "CONSILIUM_PASSPHRASE.",
         ),
         "cli.no_words": CatalogueEntry(
             "The recovery words were not given, and there is no terminal to prompt on.",

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from consilium.client.wallet import Wallet, require_passphrase
-from consilium.client.wallet.weak_passphrases import is_common, require_uncommon
+from consilium.client.wallet.weak_passphrases import is_common, warn_if_common
 from consilium.contracts.people import identity
 from consilium.database import wallet_folder
 from consilium.database.managed_wallets import ManagedWallets, StoredWallet
@@ -48,7 +48,7 @@ class ManagedAccounts:
     def open(cls, store: ManagedWallets, folder: Path, passphrase: str | None) -> ManagedAccounts:
         """Open the accounts for `records import`. The folder's own passphrase counts as none.
 
-        A common passphrase is refused, unless earlier wallets may need it.
+        A common passphrase causes a warning, unless earlier wallets may need it.
         """
         if passphrase is not None:
             require_passphrase(passphrase, f"wallets in {folder}")
@@ -61,7 +61,7 @@ class ManagedAccounts:
             and is_common(passphrase)
             and not any(one.is_sealed for one in store.all())
         ):
-            require_uncommon(passphrase, f"wallets in {folder}")
+            warn_if_common(passphrase, f"wallets in {folder}")
         return cls(store, folder, passphrase if is_private else None)
 
     def patient(self, key: PatientKey) -> Wallet:

@@ -16,7 +16,6 @@ from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.cli.main import app
 from consilium.cli.node.commands import status_rows, summary
 from consilium.client.rpc import failover
-from consilium.client.wallet import Wallet, save
 from consilium.config.loader import load_config
 from consilium.ledger.catalogue import CATALOGUE
 from consilium.ledger.errors import Refused
@@ -83,13 +82,15 @@ def test_a_wallet_is_made_and_shown() -> None:
     assert made["did"] in people.stdout
 
 
-def test_a_common_passphrase_cannot_be_chosen_and_still_opens_a_wallet(
+def test_a_common_passphrase_from_a_script_causes_a_warning(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv(PASSPHRASE_VARIABLE, "password")
-    assert refused("keys", "create", "--out", "ada.wallet") == "wallet.weak_passphrase"
-    save(Wallet.create("Ada", "patient"), Path("ada.wallet"), "password")
-    assert run("keys", "show", "ada.wallet")["label"] == "Ada"
+    created = run("keys", "create", "--out", "ada.wallet")
+    assert "is common" in created["reading_notes"][0]
+    monkeypatch.setenv("CONSILIUM_STRICT_PASSPHRASES", "1")
+    assert refused("keys", "create", "--out", "ben.wallet") == "wallet.weak_passphrase"
+    assert run("keys", "show", "ada.wallet")["identity"] == created["identity"]
 
 
 def test_a_wallet_is_never_overwritten() -> None:

@@ -19,6 +19,7 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.config.layout import node_config, wallet_path
 from consilium.database import open_database
 from consilium.database.managed_wallets import KEY_DIGITS, ManagedWallets, StoredWallet
+from consilium.formats import strict
 from consilium.ingest.intake import FolderAccounts
 from consilium.ingest.managed_accounts import ManagedAccounts
 from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
@@ -167,8 +168,15 @@ def test_a_private_passphrase_keeps_protecting_a_wallet(database, folder, tmp_pa
     assert ManagedAccounts(store, folder, "another passphrase").patient(ADA).root == ada.root
 
 
-def test_an_import_refuses_a_common_passphrase_unless_a_wallet_may_need_it(database, folder, tmp_path):
+def test_an_import_objects_to_a_common_passphrase_unless_a_wallet_may_need_it(
+    database, folder, tmp_path, monkeypatch
+):
     store = ManagedWallets(database)
+    with strict.collect() as notes:
+        accounts_in(tmp_path / "script", IntakeJournal(database), "password")
+        ManagedAccounts.open(store, folder, "password")
+    assert ["is common" in line for line in notes.lines] == [True, True]
+    monkeypatch.setenv("CONSILIUM_STRICT_PASSPHRASES", "1")
     with pytest.raises(Refused, match=r"wallet\.weak_passphrase"):
         accounts_in(tmp_path / "own", IntakeJournal(database), "password")
     with pytest.raises(Refused, match=r"wallet\.weak_passphrase"):

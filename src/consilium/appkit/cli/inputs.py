@@ -237,24 +237,28 @@ def passphrase(
 ) -> str:
     """Read a passphrase from the file, else from the environment, else from a terminal prompt.
 
-    Pass `confirm` for a new passphrase. A prompt then asks for it twice, and a common one is refused.
+    Pass `confirm` for a new passphrase. A prompt then asks for it twice and refuses a common one. A common one from a
+    file or the environment causes a warning.
 
     Raises:
         Refused: `cli.no_passphrase` if a prompt is needed and standard input is not a terminal, or
             `wallet.weak_passphrase`.
     """
     found = optional_passphrase(file, variable)
+    is_prompted = found is None
     if found is None:
         if not sys.stdin.isatty():
-            raise Refused("cli.no_passphrase", f"for {what}")
+            hint = "" if variable == PASSPHRASE_VARIABLE else f"; set {variable}"
+            raise Refused("cli.no_passphrase", f"for {what}{hint}")
         _before_asking.get()()
         found = str(
             typer.prompt(f"Passphrase for {what}", hide_input=True, confirmation_prompt=confirm, err=True)
         )
     if confirm:
-        from consilium.client.wallet.weak_passphrases import require_uncommon
+        from consilium.client.wallet.weak_passphrases import require_uncommon, warn_if_common
 
-        require_uncommon(found, what)
+        check = require_uncommon if is_prompted else warn_if_common
+        check(found, what)
     return found
 
 

@@ -35,7 +35,7 @@ from consilium.cli.records.import_workers import Connection, Importer, WorkerSet
 from consilium.client.operations.records.records import author_of
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
-from consilium.client.wallet.weak_passphrases import require_uncommon
+from consilium.client.wallet.weak_passphrases import warn_if_common
 from consilium.database import open_database, wallet_folder
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.ingest import bulk, load_quota
@@ -81,7 +81,7 @@ def accounts_in(folder: Path, journal: IntakeJournal, passphrase: str | None) ->
     if (other := wallet_folder.institution_of(folder)) is not None:
         return ManagedAccounts.open(open_managed_wallets(other, inputs.passphrase), folder, passphrase)
     if passphrase is not None and not any(folder.glob("*.wallet")):
-        require_uncommon(passphrase, f"wallets in {folder}")
+        warn_if_common(passphrase, f"wallets in {folder}")
     return FolderAccounts.open(folder, passphrase)
 
 

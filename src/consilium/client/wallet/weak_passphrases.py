@@ -5,11 +5,14 @@ The check applies only when a person chooses a passphrase, so that existing wall
 
 from __future__ import annotations
 
+import os
 import re
 from typing import Final
 
+from consilium.formats import strict
 from consilium.ledger.errors import Refused
 
+STRICT_VARIABLE: Final = "CONSILIUM_STRICT_PASSPHRASES"
 WORDS: Final = [
     *("admin", "administrator", "alexander", "april", "august", "autumn", "baseball"),
     *("basketball", "butterfly", "changeit", "changeme", "charlie", "chocolate", "clinic"),
@@ -51,3 +54,15 @@ def require_uncommon(passphrase: str, what: str) -> None:
     """Check a new passphrase for the thing named `what`. Raises Refused `wallet.weak_passphrase`."""
     if is_common(passphrase):
         raise Refused("wallet.weak_passphrase", f"{what}: this passphrase is too common")
+
+
+def warn_if_common(passphrase: str, what: str) -> None:
+    """Check a new passphrase that comes from a file or a variable, because a script cannot choose another one.
+
+    Raises:
+        Refused: `wallet.weak_passphrase`, if `STRICT_VARIABLE` is 1.
+    """
+    if os.environ.get(STRICT_VARIABLE) == "1":
+        require_uncommon(passphrase, what)
+    elif is_common(passphrase):
+        strict.note(f"Warning: the passphrase for {what} is common, so it is easy to guess.")

@@ -134,6 +134,14 @@ def test_nobody_to_ask_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (refused.value.code, refused.value.detail) == ("cli.no_passphrase", "for ada.wallet")
 
 
+def test_a_prompt_refuses_a_common_passphrase(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(inputs.PASSPHRASE_VARIABLE, raising=False)
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("typer.prompt", lambda *_, **__: "password123")
+    with pytest.raises(Refused, match=r"wallet\.weak_passphrase"):
+        inputs.passphrase(None, "ada.wallet", confirm=True)
+
+
 def test_a_passphrase_that_others_can_read_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "passphrase"
     file.write_text("open")
