@@ -221,7 +221,8 @@ async def issue(
         await require_linkable(session, prescribed.account)
     before = None if replaces is None else await here.slips.find(replaces)
     skipped: list[fhir.Order] = []
-    review, tables = order_marks.Review(not_duplicate), await terminology_of(chosen, session)
+    review = order_marks.Review(not_duplicate, saved_slips=here.slips.undispensed_for)
+    tables = await terminology_of(chosen, session)
     with with_error_origin(report), issuing.naming(prescribed):
         wanted = await orders.ordered(
             session, prescribed, doctor.label, until, country, skipped.append, tables

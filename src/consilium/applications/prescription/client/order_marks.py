@@ -16,14 +16,14 @@ from __future__ import annotations
 import hmac
 import re
 import unicodedata
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 import msgspec
 
 from consilium.applications.prescription import contract
-from consilium.applications.prescription.client.queries import SlipStatus
+from consilium.applications.prescription.client.queries import SlipStatus, look
 from consilium.applications.prescription.errors import DUPLICATE_ORDER, SUSPECTED_DUPLICATE
 from consilium.applications.prescription.formats import display, fhir
 from consilium.applications.prescription.model.document import (
@@ -33,6 +33,7 @@ from consilium.applications.prescription.model.document import (
     Limits,
     Prescription,
 )
+from consilium.applications.prescription.model.slip import View
 from consilium.client import Session
 from consilium.contracts.api import DAY_MS, ID_BYTES
 from consilium.formats import in_a_line, strict
@@ -54,10 +55,15 @@ class Review:
     Attributes:
         reason: Why the order is not a duplicate, or None if the prescriber has not been asked.
         siblings: The public keys of the slips that were just issued from the same file.
+        saved_slips: Finds the institution's saved slips for an order's patient. Without it, a cancelled prescription
+            is a suspected duplicate too, because a mark does not lead to its slip.
     """
 
     reason: str | None = None
     siblings: tuple[bytes, ...] = ()
+    saved_slips: Callable[[Prescription], Awaitable[Sequence[View]]] | None = field(
+        default=None, compare=False
+    )
 
     def __post_init__(self) -> None:
         if self.reason is not None and not 0 < len(self.reason.strip()) <= REASON_CHARS_MAX:
@@ -176,7 +182,14 @@ async def reserve(
                 keyed.owner(place, key) for key in review.siblings
             )
             suspicion = _judge(subject, keyed.compare(place, facts, mark), prescription)
-            suspicions += [suspicion] if suspicion and not is_sibling else []
+            if not suspicion or is_sibling or review is None or review.reason is not None:
+                continue
+            # Without a free place, the new slip gets no mark, so the cancelled ones must keep raising the question.
+            cancelled = (
+                await _cancelled_keys(session, review, prescription) if None in entries.values() else []
+            )
+            if mark.key not in (keyed.owner(place, key) for key in cancelled):
+                suspicions.append(suspicion)
         if free := [place for place, mark in entries.items() if mark is None]:
             marks.append(
                 _mark(free[0], keyed.owner(free[0], slip_key), keyed.fingerprints(free[0], facts), time_ms)
@@ -186,6 +199,21 @@ async def reserve(
     if suspicions and review is not None and review.reason is None:
         raise SUSPECTED_DUPLICATE(f"{prescription.medicine}: {suspicions[0]}")
     return marks
+
+
+async def _cancelled_keys(session: Session, review: Review, prescription: Prescription) -> list[bytes]:
+    """Return the public keys of the patient's saved slips that the ledger shows as cancelled before any dispensing."""
+    keys = []
+    for slip in await review.saved_slips(prescription) if review.saved_slips else ():
+        try:
+            status = await look(session, slip)
+        except Refused as refusal:
+            if refusal.code != contract.UNKNOWN.code:
+                raise
+            continue
+        if status.state.state == "cancelled" and not status.parts and status.state.reported is None:
+            keys.append(status.state.key)
+    return keys
 
 
 def _is_superseded(

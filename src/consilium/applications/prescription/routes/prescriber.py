@@ -66,7 +66,8 @@ async def create(context: Context, request: Request) -> Response:
     given = messages.Parameters(request, _DRAFT_PARAMETERS)
     prescriber, is_for_chart = _prescriber(context, given.get("prescriber")), bool(given.get("chart"))
     here = await _practice(context, prescriber)
-    session, review = context.session, order_marks.Review(given.get("not-duplicate"))
+    session = context.session
+    review = order_marks.Review(given.get("not-duplicate"), saved_slips=here.slips.undispensed_for)
     raw = encode_document(await _with_patient(context, given.require("request"), is_for_chart))
     tables, time_ms = await terminology_of(context.database), await session.tip_ms()
 

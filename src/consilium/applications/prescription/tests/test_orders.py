@@ -154,6 +154,34 @@ def test_the_command_refuses_a_repeated_file_and_resumes_a_partly_issued_one():
     assert any("schedule of Ibuprofen was not checked" in line for line in done["reading_notes"])
 
 
+def test_a_prescription_that_was_cancelled_before_dispensing_is_no_duplicate():
+    async def nothing(here):
+        pass
+
+    node, arguments = commands.node(nothing), ("issue", "--doctor", "lee.wallet", *commands.AMOXICILLIN)
+    (first,) = node.run(app, *arguments)["slips"]
+    node.run(app, "cancel", "--slip", first["code"])
+    node.run(app, *arguments)
+    assert node.run(app, *arguments, status=1)["error"]["code"] == "prescription.suspected_duplicate"
+
+
+async def test_a_cancelled_prescription_is_suspected_if_part_of_it_was_dispensed():
+    async with town() as here:
+        earlier = await issue(here, order())
+        await client.release(here.linden, await client.fill(here.linden, earlier.slip, given(1)))
+        await client.cancel(here.clinic, earlier.slip.view)
+
+        async def saved_slips(prescription):
+            return [earlier.slip.view]
+
+        changed = fhir.read_prescription(raw(order(medicationCodeableConcept=IBUPROFEN)))
+        review = client.Review(saved_slips=saved_slips)
+        assert (
+            await said(client.issue(here.clinic, here.doctor, changed, here.limits(), review=review))
+            == SUSPECTED
+        )
+
+
 def test_the_command_takes_the_prescribers_reason():
     async def issued_first(here):
         await issue(here, order(medicationCodeableConcept={"text": "Amoxicillin 500 mg"}))

@@ -78,7 +78,8 @@ class Issued(msgspec.Struct, frozen=True):
 
 async def draft(desk: Desk, asked: Ordered) -> Draft:
     """Draft the prescription for the doctor to sign."""
-    session = (await portal_dispensing_point(desk, "prescribe")).session
+    here = await portal_dispensing_point(desk, "prescribe")
+    session = here.session
     time_ms, slip = await session.tip_ms(), slips.new()
     order = Order(
         medicine=asked.medicine,
@@ -94,7 +95,7 @@ async def draft(desk: Desk, asked: Ordered) -> Draft:
     ((prescription, limits, _),) = await orders.ordered(
         session, order, asked.doctor, until_ms, asked.country or None
     )
-    review = order_marks.Review(asked.reason.strip() or None)
+    review = order_marks.Review(asked.reason.strip() or None, saved_slips=here.slips.undispensed_for)
     await order_marks.reserve(session, prescription, slip.signing.public, None, review, time_ms)
     text = unsigned(slip, session, desk.person, time_ms, prescription, review.recorded_in(limits))
     return Draft(slip.code, codec.encode(text).hex())
@@ -140,7 +141,9 @@ async def issue_signed(
     here: DispensingPoint, slip: slips.Slip, text: Text, siblings: tuple[bytes, ...] = ()
 ) -> SlipStatus:
     """Issue a signed text, or return its prescription if it has been issued. `siblings` are as in `Review`."""
-    review = replace(order_marks.Review.signed_in(text.limits), siblings=siblings)
+    review = replace(
+        order_marks.Review.signed_in(text.limits), siblings=siblings, saved_slips=here.slips.undispensed_for
+    )
     try:
         return await here.issue(
             lambda keep: client.issue_signed(here.session, slip, text, review=review, keep=keep)

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from consilium.appkit import LazyStore, StoreLocation, read_bounded
 from consilium.applications.prescription.client import Unfinished
 from consilium.applications.prescription.errors import BAD_CODE
+from consilium.applications.prescription.formats import display
 from consilium.applications.prescription.formats.slip_files import (
     FILE_BYTES_MAX,
     SUFFIX,
@@ -26,7 +27,7 @@ from consilium.applications.prescription.formats.slip_files import (
     read_saved,
 )
 from consilium.applications.prescription.model import refills, slip as slips
-from consilium.applications.prescription.model.document import account_of
+from consilium.applications.prescription.model.document import Prescription, account_of
 from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.model.slip import View
 from consilium.client import Outcome, named_file
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
 
 SCHEMA_MODULE: Final = "consilium.applications.prescription.database.schema"
 PHOTO_CHARS_MAX: Final = 100_000
+UNDISPENSED_MAX: Final = 32
+"""The most slips of one patient that a check for duplicates looks up on the ledger."""
 
 _SHORT: Final = re.compile(r"[0-9A-Za-z]{4}(?:-[0-9A-Za-z]{4}){0,5}")
 _ALIKE: Final = str.maketrans("OIL", "011")
@@ -108,6 +111,21 @@ class SlipStore:
     async def held_by(self, pharmacy: bytes) -> list[Kept]:
         """Return the slips that a pharmacy had claimed when they were last seen."""
         return await self._run(lambda records: records.held_by(pharmacy.hex()))
+
+    async def undispensed_for(self, prescription: Prescription) -> list[View]:
+        """Return the newest slips for a patient of the same name, of which nothing was dispensed when last seen."""
+        words = _words(display.patient_of(prescription))
+
+        def find(records: SlipRecords) -> list[View]:
+            found = [
+                (kept.seen.seen_ms, kept)
+                for _, kept in records.each()
+                if kept.seen and not kept.seen.was_given and _words(kept.seen.patient) == words
+            ]
+            found.sort(key=lambda pair: pair[0], reverse=True)
+            return [kept.slip() for _, kept in found[:UNDISPENSED_MAX]]
+
+        return await self._run(find)
 
     async def early_refills(self, slip: View, seen: Seen) -> tuple[str, ...]:
         """Return a warning for each other saved slip that still supplies this medication to the same patient."""
@@ -229,6 +247,10 @@ class SlipStore:
         """Return the name in a path such as `slips/NAME.slip`, which stands for a saved slip even without a file."""
         path = Path(text)
         return path.stem if path.suffix == SUFFIX and path.parent == self._path else None
+
+
+def _words(name: str) -> list[str]:
+    return sorted(re.findall(r"\w+", name.casefold()))
 
 
 def _kept(records: SlipRecords, slip: View) -> Kept:
