@@ -10,6 +10,7 @@ from functools import partial
 
 from consilium.appkit import plugins
 from consilium.config import gateway_address
+from consilium.config.layout import REFUSE_OUTDATED_FILE
 from consilium.config.loader import Config
 from consilium.contracts.registry import Registry
 from consilium.ledger.errors import InvariantBroken
@@ -91,7 +92,15 @@ def build_listeners(
         ).routes,
     )
     return Listeners(
-        RpcServer(service, config.rpc, resources.token, metrics=metrics, on_broken=on_broken, streams=routes),
+        RpcServer(
+            service,
+            config.rpc,
+            resources.token,
+            metrics=metrics,
+            on_broken=on_broken,
+            streams=routes,
+            refuses_outdated=(config.folder / REFUSE_OUTDATED_FILE).exists(),
+        ),
         portal_listener(service, config.rpc, at_portal, routes, metrics, on_broken),
         encrypted_calls,
     )
@@ -142,4 +151,5 @@ def _build_service(
         patient_data=institution.patient_data,
         patient_requests=institution.patient_requests,
         staff=institution.staff,
+        database=institution.database,
     )

@@ -136,6 +136,14 @@ class NodeApi(Protocol):
         """Answer a signed request. Raises Refused `readings.not_yours`, and as `PatientRequests.answer`."""
         ...
 
+    async def gateway_clients(self) -> Sequence[object]:
+        """List the gateway's client applications. Raises Refused `config.missing` or `database.*`."""
+        ...
+
+    async def gateway_staff(self) -> Sequence[object]:
+        """List the gateway's staff logins. Raises Refused `config.missing` or `database.*`."""
+        ...
+
     async def own_readings(
         self, patient: bytes, key: bytes, asked_ms: int, signature: bytes, after: int
     ) -> tuple[bytes, list[ProvedReading]]:
@@ -216,6 +224,10 @@ class NodeApi(Protocol):
 
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """The value under a state key at the newest certified height, and that height."""
+        ...
+
+    async def require_understood(self, key: bytes) -> None:
+        """Check that an outdated client can use a state key. Raises as `outdated_clients.require_understood`."""
         ...
 
     async def exposed_patients(

@@ -74,12 +74,13 @@ class Subscriber(Protocol):
 @dataclass(frozen=True, slots=True)
 class Caller:
     """The origin of a call. `privileged` means that it presented the bearer token, and `passed_on` that it arrived
-    encrypted through another node.
+    encrypted through another node. `is_outdated` means that it counts as a package of release ef180154.
     """
 
     privileged: bool
     subscriber: Subscriber | None = None
     passed_on: bool = False
+    is_outdated: bool = False
 
 
 @dataclass(frozen=True, slots=True)

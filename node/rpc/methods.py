@@ -24,6 +24,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.rpc import (
     emergency,
     enrolment_tags,
+    gateway_registrations,
     local_reads,
     patient_data,
     patient_requests,
@@ -150,6 +151,8 @@ async def find_block(context: Context, params: FindBlockParams) -> Any:
 
 
 async def state(context: Context, params: StateParams) -> Any:
+    if context.caller.is_outdated:
+        await context.api.require_understood(bytes(params.key))
     value, height = await context.api.state(bytes(params.key))
     return values.StateValue(params.key, value, height)
 
@@ -384,6 +387,7 @@ _ROWS: Final = (
     *emergency.ROWS,
     *patients.ROWS,
     *enrolment_tags.ROWS,
+    *gateway_registrations.ROWS,
     *local_reads.ROWS,
     *patient_data.ROWS,
     *patient_requests.ROWS,

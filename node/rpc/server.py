@@ -35,6 +35,7 @@ from consilium.node.rpc.dispatch import (
 )
 from consilium.node.rpc.jsonrpc import refusal_response
 from consilium.node.rpc.methods import METHODS
+from consilium.node.rpc.outdated_clients import is_unversioned_package
 from consilium.node.rpc.streams import Route
 from consilium.node.rpc.subscriptions import (
     CLOSE_TIMEOUT_S,
@@ -79,11 +80,13 @@ class RpcServer:
         methods: Mapping[str, Method] = METHODS,
         streams: Sequence[Route] = (),
         serves_metrics: bool = True,
+        refuses_outdated: bool = False,
     ) -> None:
         self._serves_metrics = serves_metrics
         self._api = api
         self._streams = streams
         self._section = section
+        self._refuses_outdated = refuses_outdated
         self._token = token.encode()
         self._metrics = metrics
         self._dispatcher = Dispatcher(
@@ -295,7 +298,10 @@ class RpcServer:
         except ConnectionError:
             # The client disconnected mid-body. Do not log a stack trace.
             return web.Response(status=400)
-        answer = await self._dispatcher.answer(raw, Caller(self._privileged(request)))
+        is_outdated = self._refuses_outdated and is_unversioned_package(request.headers)
+        answer = await self._dispatcher.answer(
+            raw, Caller(self._privileged(request), is_outdated=is_outdated)
+        )
         if answer is None:
             return web.Response(status=204)
         return web.Response(body=answer, content_type="application/json")

@@ -21,6 +21,7 @@ from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
+from consilium.database import Database
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
@@ -31,10 +32,12 @@ from consilium.node.rpc.accountant import Accountant
 from consilium.node.rpc.api import AccountingPage, ReleasedPiece, SubmitOutcome
 from consilium.node.rpc.commit_waiters import CommitWaiters
 from consilium.node.rpc.history import points_of
+from consilium.node.rpc.outdated_clients import require_understood
 from consilium.node.rpc.released_files import part_of
 from consilium.node.rpc.state_reads import StateReads
 from consilium.node.rpc.status import NodeStatus
 from consilium.node.rpc.submissions import Submissions
+from consilium.node.services.gateway_registrations import list_clients, list_staff
 from consilium.node.services.patient_data.service import PatientDataService, Signed
 from consilium.node.services.patient_index.api import PatientDiscovery
 from consilium.node.services.patient_requests import PatientRequests
@@ -85,6 +88,7 @@ class Service:
         patient_data: PatientDataService | None = None,
         patient_requests: PatientRequests | None = None,
         staff: StaffDirectory | None = None,
+        database: Database | None = None,
     ) -> None:
         self._genesis = genesis
         self._store = store
@@ -113,6 +117,8 @@ class Service:
         self._patient_request_calls = Bulkhead("patient requests", "rpc.busy")
         self._application_calls = Bulkhead("patient calls", "rpc.busy")
         self._staff = staff
+        self._database = database
+        self._registration_calls = Bulkhead("gateway registrations", "rpc.busy")
         self._receipts = ReceiptBuilder(store, genesis)
 
     @property
@@ -198,6 +204,19 @@ class Service:
             raise Refused("readings.not_yours")
         return await self._patient_request_calls.run(self._patient_requests.answer, method, request)
 
+    async def gateway_clients(self) -> Sequence[object]:
+        """See `NodeApi.gateway_clients`."""
+        return await self._registration_calls.run(list_clients, self._require_database())
+
+    async def gateway_staff(self) -> Sequence[object]:
+        """See `NodeApi.gateway_staff`."""
+        return await self._registration_calls.run(list_staff, self._require_database())
+
+    def _require_database(self) -> Database:
+        if self._database is None:
+            raise Refused("config.missing", "this node has no institution's wallet, so it has no database")
+        return self._database
+
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:
             raise Refused("readings.not_yours")
@@ -267,6 +286,11 @@ class Service:
     async def state(self, key: bytes) -> tuple[bytes | None, int]:
         """See `NodeApi.state`."""
         return await self._state_reads.get(key)
+
+    async def require_understood(self, key: bytes) -> None:
+        """See `NodeApi.require_understood`."""
+        store = self._store
+        await asyncio.to_thread(lambda: require_understood(store.certified_state, store.tip.time_ms, key))
 
     async def state_receipt(self, key: bytes, height: int | None, since: int | None = None) -> bytes:
         """See `NodeApi.state_receipt`."""

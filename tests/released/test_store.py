@@ -117,3 +117,22 @@ def test_a_migration_reports_how_many_files_it_imported() -> None:
     notes.write_text(f'{"0" * 64} "rent"\n')
     assert [say("node", "migrate", "network/node-0")["imported_files"] for _ in range(2)] == [1, 0]
     assert not notes.exists()
+
+
+@pytest.mark.usefixtures("_unpacked")
+def test_a_migration_from_files_refuses_outdated_clients_only_once() -> None:
+    flag, notes = Path("network/node-1/refuse-outdated-clients"), Path("network/node-1/accounts/notes")
+    for is_first in (True, False):
+        notes.parent.mkdir(exist_ok=True)
+        notes.write_text(f'{"0" * 64} "rent"\n')
+        say("node", "migrate", "network/node-1")
+        assert flag.exists() is is_first
+        flag.unlink(missing_ok=True)
+
+
+@pytest.mark.usefixtures("_unpacked")
+def test_migrate_and_backup_say_where_the_wallets_are() -> None:
+    Path("network/node-0/patients").mkdir(exist_ok=True)
+    for command in (("migrate", "network/node-0"), ("backup", "network/node-0", "--to", "new.backup")):
+        (warning,) = say("node", *command)["warnings"]
+        assert "Only `consilium backup` backs them up" in warning

@@ -224,6 +224,10 @@ AREAS: Final[dict[str, dict[str, CatalogueEntry]]] = {
             "The node has reached its limit of concurrent calls.",
             "Wait for `retry_after_ms`, then send the request again.",
         ),
+        "rpc.client_outdated": _entry(
+            "The client's package is too old to read this part of the ledger correctly.",
+            "Upgrade the package. If it is version 0.3.0, remove `refuse-outdated-clients` from the node's folder.",
+        ),
         "rpc.forbidden_host": _entry(
             "The request's host or web origin is not on the node's allowlist.",
             "Add the host to `hosts` or the origin to `cors_origins`, under `[rpc]` in the node's configuration.",

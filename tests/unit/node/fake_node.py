@@ -263,13 +263,20 @@ class Running:
 
 
 @asynccontextmanager
-async def served(node: FakeNode | None = None, *, port: int = 0, **section: Any) -> AsyncIterator[Running]:
+async def served(
+    node: FakeNode | None = None, *, port: int = 0, refuses_outdated: bool = False, **section: Any
+) -> AsyncIterator[Running]:
     """A fake node behind a real server on loopback. Keys of [rpc] may be given."""
     node = node or FakeNode()
     metrics = Metrics()
     broken: list[BaseException] = []
     server = RpcServer(
-        node, RpcSection(port=port, **section), TOKEN, metrics=metrics, on_broken=broken.append
+        node,
+        RpcSection(port=port, **section),
+        TOKEN,
+        metrics=metrics,
+        on_broken=broken.append,
+        refuses_outdated=refuses_outdated,
     )
     await server.start()
     try:

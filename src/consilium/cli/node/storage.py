@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,7 +18,10 @@ from consilium.cli.context.nodes import node_config, target
 from consilium.cli.node.backup import missing_lines
 from consilium.client.rpc.streaming import download
 from consilium.client.user_files import whole_file
+from consilium.config.layout import REFUSE_OUTDATED_FILE
 from consilium.config.loader import Config
+from consilium.database import wallet_folder
+from consilium.database.layout import was_created
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
 
@@ -47,7 +51,8 @@ def backup(
     config = node_config(folder)
     with whole_file(to) as file, report.progress("MiB copied") as progress:
         size = _copy(config, folder, file, lambda done: progress(done // MIB, 0))
-    return Answer({"file": str(to), "bytes": size}, f"{to}: {size} bytes")
+    warnings = _warn_of_wallets(report, config)
+    return Answer({"file": str(to), "bytes": size, **warnings}, f"{to}: {size} bytes")
 
 
 @reported
@@ -131,7 +136,10 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
     config = node_config(folder)
     with report.progress("heights rewritten") as progress:
         stores = migrate_stores(config, progress)
+    had_database = was_created(config) and not config.database.url
     database, imported = migrate_database(config)
+    if imported and not had_database:
+        _refuse_outdated_clients(report, config)
     changed = [f"{name} from format {formats[0]}" for name, formats in stores.items() if formats]
     if imported:
         changed.append(
@@ -139,7 +147,8 @@ def migrate(report: Report, folder: FolderArgument) -> Answer:
         )
     text = ", ".join(changed) or "the stores have the current formats"
     value = {"folder": str(folder), "formats": stores["chain"], "stores": stores, "database": database}
-    return Answer({**value, "imported_files": imported}, f"{folder}: {text}")
+    warnings = _warn_of_wallets(report, config)
+    return Answer({**value, "imported_files": imported, **warnings}, f"{folder}: {text}")
 
 
 @reported
@@ -148,6 +157,32 @@ def check(report: Report, folder: FolderArgument) -> Answer:
     config = node_config(folder)
     value = _checked(config, report)
     return Answer(value, f"{folder}: sound at height {value['height']}, block {value['tip_hash']}")
+
+
+def _refuse_outdated_clients(report: Report, config: Config) -> None:
+    """Mark a node that never ran 0.3.0, so that its clients without a version count as outdated."""
+    flag = config.folder / REFUSE_OUTDATED_FILE
+    try:
+        flag.touch()
+    except OSError as error:
+        report.note(
+            f"Create the empty file {flag} yourself, because this command could not: {error.strerror}"
+        )
+    else:
+        report.note(f"Created {flag}, so that the node tells outdated clients to upgrade.")
+
+
+def _warn_of_wallets(report: Report, config: Config) -> dict[str, list[str]]:
+    """Warn that a copy of the wallet folder has no wallets, and return the warning as a member of a JSON result."""
+    folder = wallet_folder.folder_of(config)
+    if folder is None or not os.path.isdir(folder):
+        return {}
+    warning = (
+        f"Warning: the patients' wallets are in the institution's database. A copy of {folder} does not contain them, "
+        "and neither does `consilium node backup`. Only `consilium backup` backs them up."
+    )
+    report.note(warning)
+    return {"warnings": [warning]}
 
 
 def _copy(config: Config, folder: Path, file: BinaryIO, progress: Callable[[int], None]) -> int:

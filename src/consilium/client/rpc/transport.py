@@ -20,6 +20,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
+from consilium import __version__
 from consilium.client.rpc.loopback import LoopbackConnections, NotConnected, Response
 from consilium.client.rpc.values import (
     ErrorData,
@@ -199,7 +200,7 @@ def open_session(
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
         timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S),
-        headers={"Accept-Encoding": "identity"},
+        headers={"Accept-Encoding": "identity", "User-Agent": f"consilium/{__version__}"},
     )
 
 

@@ -266,6 +266,8 @@ async def test_discover_lists_every_method_with_a_schema(rpc: Rpc) -> None:
     assert [one["name"] for one in listed] == sorted(METHODS)
     assert {one["name"] for one in listed if one["privileged"]} == {
         "custody.dependencies",
+        "gateway.clients",
+        "gateway.staff",
         "keys.exposed",
         "patients.forget",
         "patients.install",
