@@ -106,13 +106,13 @@ class FhirRequester:
     is_patient_app: bool = False
     outcome_as_tag: bool = False
     is_service: bool = False
+    strict_search: bool = False
 
     @property
     def is_development_token(self) -> bool:
         """Whether the request carries the token of a gateway that has no logins."""
         return not self.client and isinstance(self.scopes, UnrestrictedScopes)
 
-    strict_search: bool = False
 
     @property
     def sender(self) -> bytes:
