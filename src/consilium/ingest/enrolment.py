@@ -1,6 +1,6 @@
 """Enrol a patient for an import, and check that the custodians can receive envelopes and key shares.
 
-Both `consilium records import` and `ingest.importer` use this module.
+Both `ingest.intake` and `ingest.importer` use this module.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
     done = await import_bundle(hospital, ada, Path("ada.json").read_bytes(), custodians, save=keep)
 
-This API is for programs that know the patient and hold their wallet, so it does not match patients. It recognises
-duplicates and versions as `consilium records import` does, but without `node` it reads the institution's records in the
-chart instead of a journal. Both enrol patients through `ingest.enrolment`.
+This API is for programs that know the patient and hold their wallet, so it does not match patients. It runs
+`ingest.driver` without a journal. To recognise duplicates and versions, it reads the institution's records in the
+chart, and with `node` also what that node's journal knows.
 """
 
 from __future__ import annotations
@@ -18,23 +18,22 @@ from pathlib import Path
 
 from consilium.client.custody import institutions
 from consilium.client.events import wait_until_visible
-from consilium.client.operations.records import corrections, records, writing
+from consilium.client.operations.records import records, writing
 from consilium.client.operations.records.records import Imported
 from consilium.client.rpc import RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet import Wallet
+from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records as charts
 from consilium.ingest import enrolment
 from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
-from consilium.ingest.matching.deduplication import DeduplicationResult, RecordDeduplicator
-from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
+from consilium.ingest.driver import ChartImport, ImportDriver
+from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
-from consilium.ingest.matching.record_index import RecordIndex
 from consilium.ingest.payloads import Prepared, prepare
 from consilium.ingest.readers.input_files import read_chart
-from consilium.ingest.revisions import RevisionResolver
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.problems import Problems
 from consilium.ledger.errors import Refused
@@ -122,26 +121,17 @@ async def import_bundle(
     await writing.invite(owner, session.identity)
     class_map = await records.class_map_from(session, patient)
     payloads = [replace(one, record=new_id()) for one in prepared.payloads]
-    found = DeduplicationResult(payloads=list(payloads))
+    prepared = replace(prepared, payloads=tuple(payloads))
+
+    async def open_account() -> ClassMap:
+        return class_map
+
+    vaults = [client for client in custodians if client.has_token and client is not session.rpc]
     async with _known_records(session, patient.identity, node, again=again) as known:
-        # HL7 v2 messages may change each other, so they are ordered even if the chart is empty.
-        if not again and (known or any(one.version for one in parsed.entries)):
-            marks = Fingerprinter(session.wallet.root, patient.identity)
-            deduplicator = RecordDeduplicator(marks, await asyncio.to_thread(RecordIndex, known))
-            found = await asyncio.to_thread(deduplicator.sort, payloads, parsed.entries)
-            await RevisionResolver(session, table).resolve(patient.identity, found, class_map, None)
-        links = found.corrected if found.corrected and await corrections.can_correct(session) else {}
-        if found.payloads:
-            imported = await records.import_records(
-                session,
-                patient.identity,
-                found.payloads,
-                class_map=class_map,
-                vaults=[one for one in custodians if one.has_token and one is not session.rpc],
-                closing=lambda: corrections.correction_operations(session, links),
-            )
-        else:
-            imported = await records.empty_import(session, patient.identity)
+        job = ChartImport(
+            patient.identity, parsed, lambda _: prepared, open_account, again=again, known=known
+        )
+        imported, found, linked, _ = await ImportDriver(session, table, vaults=vaults).record(job)
     classes = {one.record: one.classes for one in (*payloads, *found.payloads)}
     whole = await _with_skipped(session, imported, [one.record or b"" for one in payloads], found.same)
     return Recorded(
@@ -151,7 +141,7 @@ async def import_bundle(
         left_out=tuple(map(str, left_out.listed)),
         sensitive={**(earlier or {}), **sensitive},
         skipped=found.known + found.older + found.erased,
-        corrected=len(links),
+        corrected=linked,
         unapplied=tuple(f"{one.label}: no earlier record was changed" for one in found.unresolved),
     )
 

@@ -1,7 +1,6 @@
-"""Import validated files to the ledger, and manage the patients' wallets.
+"""Find the patient of a validated file, set up their account, and pass the file to `ingest.driver` with a journal.
 
 `ingest.readers.input_files` validates all files first, so that one bad file cannot leave an import half done.
-`client.operations.records.records` encrypts and submits the records.
 """
 
 from __future__ import annotations
@@ -10,12 +9,11 @@ import asyncio
 import contextlib
 import secrets
 import string
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
-from itertools import chain
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from consilium.client import wallet as wallets
 from consilium.client.custody import placement
@@ -30,21 +28,20 @@ from consilium.client.wallet.file import LOCAL_COST
 from consilium.contracts.kernel.classes import GENERAL
 from consilium.contracts.people import identity
 from consilium.contracts.people.representation import ACCOUNTS
-from consilium.database.filings import FOLLOWED_TYPES
 from consilium.database.journal import wait_until_shipped
 from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
-from consilium.ingest.chart_writer import ChartWriter
-from consilium.ingest.classification.classifier import Author
+from consilium.ingest.chart_journal import ChartJournal
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
+from consilium.ingest.driver import ChartImport, ImportDriver, QueuedRun
 from consilium.ingest.intake_classifier import ImportClassifier
-from consilium.ingest.interrupted_imports import is_complete, settle_chart, settle_import
+from consilium.ingest.interrupted_imports import is_complete, settle_import
 from consilium.ingest.managed_accounts import ManagedAccounts
-from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
-from consilium.ingest.matching.discarded_records import forget_discarded, may_have_lost_blocks
-from consilium.ingest.matching.fingerprints import Fingerprinter, holds_original, parse
+from consilium.ingest.matching.deduplication import DeduplicationResult
+from consilium.ingest.matching.discarded_records import may_have_lost_blocks
+from consilium.ingest.matching.fingerprints import holds_original, parse
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.lost_records import lost_records
 from consilium.ingest.matching.patient_matching import (
@@ -53,14 +50,8 @@ from consilium.ingest.matching.patient_matching import (
     OperatorChoice,
     PatientMatcher,
 )
-from consilium.ingest.matching.reconciliation import reconcile
-from consilium.ingest.matching.record_index import RecordIndex
-from consilium.ingest.payloads import Prepared
-from consilium.ingest.review.unresolved import hold_unresolved
-from consilium.ingest.revisions import Eraser, RevisionResolver, categories_of
 from consilium.ingest.validation.bundle import Bundle
 from consilium.ingest.validation.patient_identifiers import PatientKey
-from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.runtime import files
@@ -70,8 +61,6 @@ OPENED_MAX: Final = 1_000
 
 JOURNAL_TIMEOUT_S: Final = 2.0
 """How long an enrolment waits until the backup target has the new wallet."""
-
-_T = TypeVar("_T")
 
 
 class ValidatedFile(Document, Protocol):
@@ -263,31 +252,6 @@ class ExternalAccount:
         return self.identity
 
 
-@dataclass(frozen=True, slots=True)
-class QueuedRun:
-    """What the ingestion queue adds to an import.
-
-    Attributes:
-        deletions: The resources to withdraw, in the same bundle.
-        keep_same: Stores `FileImportResult.same` before any record is sent.
-        erase: Requests the erasure of records that were entered in error.
-        move: Queues deletions for the patient from whose chart a resource has moved.
-        recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
-        resumed: The bundle that an earlier attempt left incomplete.
-        seed: Makes the ids of further records the same in every attempt.
-        is_small: Whether the run is so small that it should share thread switches with other patients' runs.
-    """
-
-    deletions: Sequence[Deletion]
-    keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]]
-    erase: Eraser
-    move: Callable[[bytes, Sequence[Deletion]], Awaitable[None]]
-    recorded: Collection[bytes] = ()
-    resumed: bytes | None = None
-    seed: bytes = b""
-    is_small: bool = False
-
-
 class Intake:
     """Imports validated bundles as one institution, through its own node.
 
@@ -326,7 +290,6 @@ class Intake:
         self._rpc = rpc
         self._genesis = genesis
         self._session = Session(rpc, genesis, institution)
-        self._reconciled = {} if reconciled is None else reconciled
         self._welcomed = welcomed
         self._lease = lease
         self._accounts = accounts
@@ -334,8 +297,12 @@ class Intake:
         self._others = dict(others or {})
         self._whose = PatientMatcher(accounts, journal, systems, word)
         self._classing = ImportClassifier(self._session, journal, table, issued)
-        self._writer = ChartWriter(self._session, recorder or self._session, journal, tuple(vaults))
-        self._revisions = RevisionResolver(self._session, self._classing.table)
+        self._charts = ChartJournal(
+            self._session, journal, self._classing, lease, {} if reconciled is None else reconciled
+        )
+        self._driver = ImportDriver(
+            self._session, self._classing.table, self._charts, recorder=recorder, vaults=vaults
+        )
 
     @property
     def matcher(self) -> PatientMatcher:
@@ -424,7 +391,8 @@ class Intake:
         Raises:
             Refused: `records.other_custodian`, `database.locked`, a ledger error, or as `PatientMatcher.owner`.
         """
-        owner, found = await self._in_thread(run, lambda: self._match(file))
+        in_thread = self._journal.database.compute_grouped if run and run.is_small else asyncio.to_thread
+        owner, found = await in_thread(self._match, file)
         patient, wallet = await self._account(owner, found)
         if run is not None:  # The queue has its own lease.
             return await self._take(file, owner, patient, wallet, progress, again=again, run=run)
@@ -444,109 +412,63 @@ class Intake:
         again: bool,
         run: QueuedRun | None,
     ) -> FileImportResult:
-        class_map, notes = None, owner.notes
-        await settle_chart(self._session, self._journal, patient)
-        if patient not in self._reconciled:
-            await forget_discarded(self._session, self._journal, patient)
-        corrected = await self._writer.correct(patient)
-        await self._reconcile(patient, wallet)
-        # A queued run must decide alike in every attempt, so only the import of a file restores records.
-        lost = () if run else await self._lost(patient)
-        author = await self._classing.author_of(file.bundle)
-        prepared, found = await self._in_thread(
-            run, lambda: self._compare(file.bundle, patient, author, lost, again=again, run=run)
-        )
-        if wallet is not None:
-            class_map = await self._prepare_account(
-                wallet, file, owner.known.person, is_queued=run is not None
-            )
-        else:
+        lacks_reason = False
+
+        async def open_account() -> ClassMap | None:
+            nonlocal lacks_reason
+            if wallet is not None:
+                return await self._prepare_account(
+                    wallet, file, owner.known.person, is_queued=run is not None
+                )
             await enrolment.require_custody(self._session, patient)
             await self._whose.opened_grouped(file, patient)
-        await self._follow_moves(patient, found, run.move if run else self._withdraw)
-        await self._revisions.resolve(patient, found, class_map, run.erase if run else None)
-        if found.unresolved:
-            database = self._journal.database
-            await asyncio.to_thread(hold_unresolved, database, str(file.path), patient, found.unresolved)
-        if wallet is None and run is None:
-            notes += await self._delivery_notes(patient, found.payloads)
-        result = partial(FileImportResult, file.path, known=found.known, same=found.same)
-        if not found.payloads:
-            await asyncio.to_thread(self._writer.observe, patient, found)
-            await self._note_filed(patient, file, run)
-            return result(
-                await recording.empty_import(self._session, patient),
-                0,
-                (),
-                notes + found.notes,
-                corrected=corrected,
+            if run is None:
+                lacks_reason = await writing.lacks_reason(self._session, self._session.identity, patient)
+            return None
+
+        author = await self._classing.author_of(file.bundle)
+        imported, changes, linked, linked_late = await self._driver.record(
+            ChartImport(
+                patient,
+                file.bundle,
+                partial(self._classing.classify, file.bundle, patient, author),
+                open_account,
+                again=again,
+                progress=progress,
+                source=str(file.path),
+                digest=file.sha256,
+                wallet=wallet,
+                run=run,
             )
-        if run is not None:
-            await run.keep_same(found.same)
-        await self._classing.note(file.bundle, patient, prepared)
-        await self._classing.note_served_ids(patient, found)
-        imported, linked = await self._writer.anchor(
-            patient, file.sha256, found, class_map, progress, run.resumed if run else None
         )
-        await self._note_filed(patient, file, run)
+        notes = owner.notes
+        if wallet is None and run is None:
+            notes += self._delivery_notes(patient, changes.payloads, lacks_reason=lacks_reason)
+        result = partial(
+            FileImportResult,
+            file.path,
+            imported,
+            _sensitive(changes.payloads),
+            known=changes.known,
+            corrected=linked + linked_late,
+            same=changes.same,
+        )
+        if not changes.payloads:
+            return result(unserved=(), notes=notes + changes.notes)
         accounts = self._accounts
         return result(
-            imported=imported,
-            sensitive=_sensitive(found.payloads),
             unserved=()
             if wallet is None or run is not None
             else await enrolment.unserved(self._session, imported, self._others),
-            notes=notes + found.notes + (() if linked else _unlinked_notes(found)),
-            corrected=corrected + linked,
+            notes=notes + changes.notes + (() if linked else _unlinked_notes(changes)),
             wallet=accounts.path(owner.known.person)
             if isinstance(accounts, FolderAccounts | ManagedAccounts)
             else None,
         )
 
-    async def _note_filed(self, patient: bytes, file: ValidatedFile, run: QueuedRun | None) -> None:
-        types = {one.resource_type for one in file.bundle.entries}
-        types.update(one.kind for one in (run.deletions if run else ()))
-        if followed := types & FOLLOWED_TYPES:
-            journal = self._journal
-            await journal.database.write_grouped(
-                journal.note_filed, patient, followed, self._session.clock_ms
-            )
-
-    async def _in_thread(self, run: QueuedRun | None, work: Callable[[], _T]) -> _T:
-        if run is not None and run.is_small:
-            return await self._journal.database.compute_grouped(work)
-        return await asyncio.to_thread(work)
-
-    async def _lost(self, patient: bytes) -> Collection[bytes]:
-        """Return the ids of the institution's records in a chart that no node has any more."""
-        index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
-        return await lost_records(self._session, chain.from_iterable(index.resources))
-
-    def _compare(
-        self,
-        bundle: Bundle,
-        patient: bytes,
-        author: Author,
-        lost: Collection[bytes],
-        *,
-        again: bool,
-        run: QueuedRun | None,
-    ) -> tuple[Prepared, DeduplicationResult]:
-        """Classify a bundle and compare it with the chart. This blocks, and only it holds the chart's index."""
-        index = RecordIndex(self._journal.recorded(patient))
-        prepared = self._classing.classify(bundle, patient, author, index.birth_date)
-        return prepared, self._deduplicator(patient, index, run.seed if run else b"").sort(
-            prepared.payloads,
-            bundle.entries,
-            run.deletions if run else (),
-            again=again,
-            recorded=run.recorded if run else (),
-            lost=lost,
-        )
-
     async def correct(self, patient: bytes) -> int:
         """Apply the version replacements that an interrupted import left pending, and return their number."""
-        return await self._writer.correct(patient)
+        return await self._charts.correct(patient)
 
     def _match(self, file: ValidatedFile) -> tuple[MatchedPatient, Wallet | ExternalAccount]:
         owner = self._whose.owner(file)
@@ -583,56 +505,6 @@ class Intake:
         key = await self._session.state(identity.KEYS, wallet.signing.public)
         return key is None or key.revoked_ms is not None
 
-    async def _reconcile(self, patient: bytes, wallet: Wallet | None) -> None:
-        """Add to the journal those of the institution's records in a chart that it lacks."""
-        found, cursor = await reconcile(self._session, self._journal, patient, self._reconciled.get(patient))
-        if found:
-            general, _, _ = await recording.general_compartment(self._session, patient)
-            class_map = None if wallet is None else await recording.class_map_from(self._session, wallet)
-            await self._classing.note_found(
-                patient,
-                [(one, categories_of(line, class_map)) for line, one in found if line.compartment != general],
-            )
-            await asyncio.to_thread(self._journal.note_recorded, patient, b"", [one for _, one in found], {})
-        self._reconciled[patient] = cursor
-
-    def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
-        return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
-
-    async def _follow_moves(
-        self,
-        patient: bytes,
-        found: DeduplicationResult,
-        withdraw: Callable[[bytes, Sequence[Deletion]], Awaitable[None]],
-    ) -> None:
-        """Withdraw resources from the charts of their earlier subjects, and skip those that have moved on since."""
-        if not found.about_patient:
-            return
-        elsewhere = await asyncio.to_thread(self._journal.place, patient, found.about_patient)
-        outdated = {one.url for one in elsewhere if one.updated_ms > found.about_patient[one.url]}
-        found.older += found.drop({one.record for one in found.noted if one.reference in outdated})
-        arriving = {one.reference: one for one in found.noted}
-        deletions: dict[bytes, list[Deletion]] = {}
-        for one in elsewhere:
-            if (new := arriving.get(one.url)) is not None and one.updated_ms < new.updated_ms:
-                version = SourceVersion(sent_ms=new.updated_ms)
-                deletions.setdefault(one.identity, []).append(Deletion(new.kind, one.url, b"", version, True))
-                found.moved += 1
-        for other, theirs in deletions.items():
-            await withdraw(other, theirs)
-
-    async def _withdraw(self, patient: bytes, deletions: Sequence[Deletion]) -> None:
-        """Withdraw resources from a chart whose wallet may not be at hand."""
-        async with self._lease(patient):
-            await settle_chart(self._session, self._journal, patient)
-            index = await asyncio.to_thread(lambda: RecordIndex(self._journal.recorded(patient)))
-            found = self._deduplicator(patient, index).sort((), (), deletions)
-            await self._revisions.resolve(patient, found, None, None)
-            if found.payloads:
-                await self._writer.anchor(patient, secrets.token_bytes(32), found, None)
-            else:
-                await asyncio.to_thread(self._writer.observe, patient, found)
-
     async def _prepare_account(
         self, patient: Wallet, file: ValidatedFile, key: PatientKey, *, is_queued: bool
     ) -> ClassMap:
@@ -657,10 +529,12 @@ class Intake:
             return False
         return (await placement.membership(self._session)).is_replicated
 
-    async def _delivery_notes(self, patient: bytes, payloads: Sequence[Payload]) -> tuple[str, ...]:
+    def _delivery_notes(
+        self, patient: bytes, payloads: Sequence[Payload], *, lacks_reason: bool
+    ) -> tuple[str, ...]:
         """Return warnings about how records imported without the patient's wallet will appear to readers."""
         notes = []
-        if await writing.lacks_reason(self._session, self._session.identity, patient):
+        if lacks_reason:
             notes.append(
                 "this institution has no order or other basis to record for the patient, so readers see "
                 "these records last, marked as not confirmed, until the patient confirms them. Before the "

@@ -7,14 +7,37 @@ with the chart, or both writers would record the same resource.
 from __future__ import annotations
 
 import asyncio
+from typing import NamedTuple
 
 from consilium.client.events import wait_until_visible
 from consilium.client.session import Session
-from consilium.client.transactions.outbox import Outbox
+from consilium.client.transactions.outbox import Outbox, Outcome
 from consilium.contracts.records import records
-from consilium.ingest.chart_writer import BundleOutbox, Closing
 from consilium.ingest.matching.journal import IntakeJournal, StartedImport
 from consilium.ledger.errors import Refused
+
+
+class Closing(NamedTuple):
+    """An outbox entry: the transaction that completes a bundle."""
+
+    transaction: bytes
+
+
+class BundleOutbox(NamedTuple):
+    """The outbox store of one bundle, in the import journal."""
+
+    journal: IntakeJournal
+    bundle: bytes
+
+    async def save(self, entry: Closing) -> None:
+        """Store the transaction before it is sent."""
+        await self.journal.database.write_grouped(self.journal.close, self.bundle, entry.transaction)
+
+    async def settle(self, entry: Closing, outcome: Outcome) -> None:
+        """Finish or abandon the import."""
+        await self.journal.database.write_grouped(
+            self.journal.finish if outcome == "committed" else self.journal.abandon, self.bundle
+        )
 
 
 async def settle_chart(session: Session, journal: IntakeJournal, patient: bytes) -> None:

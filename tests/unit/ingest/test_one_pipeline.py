@@ -15,7 +15,7 @@ from consilium.client.session import Session
 from consilium.contracts.kernel.classes import ADOLESCENT, HIV
 from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.database.managed_wallets import ManagedWallets
-from consilium.ingest.chart_writer import ChartWriter
+from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.reconciliation import read_own_record
 from consilium.ingest.matching.tables import CATEGORIES, FINGERPRINTS
 from consilium.ingest.queue import import_leases
@@ -149,7 +149,7 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
     await sources.connector(NORA)
     await sources.drain()
     message, compared, proceed = report(8, "F", {POTASSIUM: 1}), asyncio.Event(), asyncio.Event()
-    anchor, acquire, loop = ChartWriter.anchor, import_leases._acquire, asyncio.get_running_loop()
+    anchor, acquire, loop = ImportDriver._anchor, import_leases._acquire, asyncio.get_running_loop()
 
     async def stop_once(*arguments):
         if compared.is_set():
@@ -163,7 +163,7 @@ async def test_a_file_and_the_queue_take_turns(sources, monkeypatch, first):
             loop.call_soon_threadsafe(proceed.set)
         return is_free
 
-    monkeypatch.setattr(ChartWriter, "anchor", stop_once)
+    monkeypatch.setattr(ImportDriver, "_anchor", stop_once)
     monkeypatch.setattr(import_leases, "_acquire", report_wait)
     if first == "queue":
         await sources.mllp(message)

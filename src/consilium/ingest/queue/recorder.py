@@ -27,7 +27,8 @@ from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records, tombstones
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.intake import Intake, QueuedRun
+from consilium.ingest.driver import QueuedRun
+from consilium.ingest.intake import Intake
 from consilium.ingest.matching.deduplication import Deletion
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice

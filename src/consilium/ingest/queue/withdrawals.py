@@ -1,6 +1,6 @@
 """Request and carry out the erasure of records that a source has retracted.
 
-A withdrawn record is replaced by an entered-in-error version at once (`ingest.chart_writer`). If its source says that
+A withdrawn record is replaced by an entered-in-error version at once (`ingest.driver`). If its source says that
 it was entered in error, or its type has no such status, it is also erased. The patient may contest that for thirty
 days (docs/adr/0066).
 """

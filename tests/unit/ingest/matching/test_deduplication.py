@@ -150,7 +150,7 @@ async def test_a_correction_that_was_cut_off_is_made_by_the_next_import(
     await desk.take(potassium(7))
     with monkeypatch.context() as patched:
         patched.setattr(
-            "consilium.ingest.chart_writer.corrections.can_correct",
+            "consilium.ingest.driver.corrections.can_correct",
             lambda session: asyncio.sleep(0, False),
         )
         waiting = await desk.take(potassium(4))

@@ -1,0 +1,221 @@
+"""Record one patient's validated resources: compare them with the chart, order their versions, and write one bundle.
+
+Every import runs through `ImportDriver`. `ingest.intake` finds the patient for files and the queue, and passes a
+journal. `ingest.importer` serves programs that know the patient, and passes none. The transaction that completes the
+bundle also links each new version to the old one, so that no reader sees both.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+from consilium.client.operations.records import corrections, records as recording
+from consilium.client.operations.records.records import Imported
+from consilium.client.rpc import RpcClient
+from consilium.client.session import Session
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.classes import ClassMap
+from consilium.ingest.classification.table import Table
+from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion, RecordDeduplicator
+from consilium.ingest.matching.fingerprints import Fingerprinter, RecordFingerprint
+from consilium.ingest.matching.record_index import RecordIndex
+from consilium.ingest.payloads import Prepared
+from consilium.ingest.revisions import Eraser, RevisionResolver
+from consilium.ingest.validation.bundle import Bundle
+
+if TYPE_CHECKING:  # An import without a journal does not load the database layer.
+    from consilium.ingest.chart_journal import ChartJournal
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedRun:
+    """What the ingestion queue adds to an import.
+
+    Attributes:
+        deletions: The resources to withdraw, in the same bundle.
+        keep_same: Stores `FileImportResult.same` before any record is sent.
+        erase: Requests the erasure of records that were entered in error.
+        move: Queues deletions for the patient from whose chart a resource has moved.
+        recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
+        resumed: The bundle that an earlier attempt left incomplete.
+        seed: Makes the ids of further records the same in every attempt.
+        is_small: Whether the run is so small that it should share thread switches with other patients' runs.
+    """
+
+    deletions: Sequence[Deletion]
+    keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]]
+    erase: Eraser
+    move: Callable[[bytes, Sequence[Deletion]], Awaitable[None]]
+    recorded: Collection[bytes] = ()
+    resumed: bytes | None = None
+    seed: bytes = b""
+    is_small: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ChartImport:
+    """One patient's resources, and the steps that differ between their sources.
+
+    Attributes:
+        classify: Classifies the bundle in a worker thread. It receives the date of birth that the chart has, or "".
+        open_account: Enrols the patient if necessary. It returns their category map, or None without their wallet.
+            The driver calls it after the comparison, so that a failed condition leaves no account behind.
+        again: Whether to record duplicates too.
+        known: The institution's records in the chart, for a driver without a journal.
+        source: The file's name, for the review queue.
+        digest: Identifies the file or the queued run in the journal.
+        wallet: The patient's wallet, with which the journal learns the categories of records that it did not know.
+    """
+
+    patient: bytes
+    bundle: Bundle
+    classify: Callable[[str], Prepared]
+    open_account: Callable[[], Awaitable[ClassMap | None]]
+    again: bool = False
+    progress: Callable[[int, int], None] = lambda done, total: None
+    known: Sequence[RecordFingerprint] = ()
+    source: str = ""
+    digest: bytes = b""
+    wallet: Wallet | None = None
+    run: QueuedRun | None = None
+
+
+class ImportOutcome(NamedTuple):
+    """What an import has changed in a chart."""
+
+    imported: Imported
+    changes: DeduplicationResult
+    linked: int
+    """The number of its records that replaced an earlier version."""
+    linked_late: int
+    """The number of replacements that earlier imports had left pending."""
+
+
+class ImportDriver:
+    """Writes to charts as the institution of `session`. The caller keeps other writers out of the chart.
+
+    Args:
+        journal: Makes an import survive a crash, and remembers what the ledger cannot show, such as deletions.
+        recorder: The session of a practitioner who signs the records on the institution's behalf.
+        vaults: The custodians that receive envelopes immediately. The rest fetch them from this node.
+    """
+
+    def __init__(
+        self,
+        session: Session,
+        table: Table,
+        journal: ChartJournal | None = None,
+        *,
+        recorder: Session | None = None,
+        vaults: Sequence[RpcClient] = (),
+    ) -> None:
+        self._session = session
+        self._revisions = RevisionResolver(session, table)
+        self._journal = journal
+        self._recorder = recorder or session
+        self._vaults = tuple(vaults)
+
+    async def record(self, job: ChartImport) -> ImportOutcome:
+        """Record the resources that the chart lacks, and replace their earlier versions.
+
+        Raises:
+            Refused: `bundle.condition_failed`, `database.*`, a ledger error, or as `job.open_account`.
+        """
+        journal, patient, run = self._journal, job.patient, job.run
+        linked_late = await journal.catch_up(patient, job.wallet) if journal else 0
+        # A queued run must decide alike in every attempt, so only the import of a file restores records.
+        lost = await journal.lost(patient) if journal and not run else ()
+        in_thread = (
+            journal.database.compute_grouped if journal and run and run.is_small else asyncio.to_thread
+        )
+        prepared, changes = await in_thread(self._compare, job, lost)
+        class_map = await job.open_account()
+        if journal:
+            for other, deletions in (await journal.moves(patient, changes)).items():
+                await (run.move(other, deletions) if run else self._withdraw(journal, other, deletions))
+        if self._needs_comparison(job):
+            await self._revisions.resolve(patient, changes, class_map, run.erase if run else None)
+        if journal:
+            await journal.before_writing(job, prepared, changes)
+        if changes.payloads:
+            imported, linked = await self._anchor(
+                patient, job.digest, changes, class_map, job.progress, run.resumed if run else None
+            )
+        else:
+            imported, linked = None, 0
+        if journal:
+            await journal.after_writing(job, changes)
+        imported = imported or await recording.empty_import(self._session, patient)
+        return ImportOutcome(imported, changes, linked, linked_late)
+
+    def _needs_comparison(self, job: ChartImport) -> bool:
+        """Return whether the import needs fingerprints. HL7 v2 messages may change each other in an empty chart."""
+        if self._journal:
+            return True
+        return not job.again and (bool(job.known) or any(entry.version for entry in job.bundle.entries))
+
+    def _compare(self, job: ChartImport, lost: Collection[bytes]) -> tuple[Prepared, DeduplicationResult]:
+        """Classify a bundle and compare it with the chart. This blocks, and only it holds the chart's index."""
+        index = self._journal.index(job.patient) if self._journal else RecordIndex(job.known)
+        prepared, run = job.classify(index.birth_date), job.run
+        if not self._needs_comparison(job):
+            return prepared, DeduplicationResult(payloads=list(prepared.payloads))
+        return prepared, self._deduplicator(job.patient, index, run.seed if run else b"").sort(
+            prepared.payloads,
+            job.bundle.entries,
+            run.deletions if run else (),
+            again=job.again,
+            recorded=run.recorded if run else (),
+            lost=lost,
+        )
+
+    def _deduplicator(self, patient: bytes, index: RecordIndex, seed: bytes = b"") -> RecordDeduplicator:
+        return RecordDeduplicator(Fingerprinter(self._session.wallet.root, patient), index, seed)
+
+    async def _withdraw(self, journal: ChartJournal, patient: bytes, deletions: Sequence[Deletion]) -> None:
+        """Withdraw resources from another chart, whose wallet may not be at hand."""
+        async with journal.lease(patient):
+            await journal.settle(patient)
+            index = await asyncio.to_thread(journal.index, patient)
+            changes = self._deduplicator(patient, index).sort((), (), deletions)
+            await self._revisions.resolve(patient, changes, None, None)
+            if changes.payloads:
+                await self._anchor(patient, secrets.token_bytes(32), changes, None)
+            else:
+                await journal.observe(patient, changes)
+
+    async def _anchor(
+        self,
+        patient: bytes,
+        digest: bytes,
+        changes: DeduplicationResult,
+        class_map: ClassMap | None,
+        progress: Callable[[int, int], None] = lambda done, total: None,
+        resumed: bytes | None = None,
+    ) -> tuple[Imported, int]:
+        """Write the payloads as one bundle, and return the result and the number of records that were replaced."""
+        can_link = changes.corrected and await corrections.can_correct(self._session)
+        links = changes.corrected if can_link else {}
+        write = partial(
+            recording.import_records,
+            self._recorder,
+            patient,
+            changes.payloads,
+            progress,
+            class_map=class_map,
+            vaults=self._vaults,
+            unsorted=class_map is None,
+            closing=partial(corrections.correction_operations, self._session, links),
+            map_is_verified=True,
+        )
+        if self._journal is None:
+            return await write(), len(links)
+        imported = await self._journal.write_once(
+            self._recorder, write, patient, digest, changes, links, resumed
+        )
+        return imported, len(links)
