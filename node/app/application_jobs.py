@@ -13,6 +13,7 @@ from consilium.appkit import plugins
 from consilium.appkit.node_jobs import NodeContext
 from consilium.contracts.network import rules
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import periodically
 
 INTERVAL_MS: Final = 30_000
 TICK_S: Final = 1.0
@@ -46,18 +47,21 @@ class ApplicationJobs:
     async def _repeat(self, name: str) -> None:
         plugin, context = plugins.installed()[name], self._context
         due_ms = context.clock_ms() + TICK_S * 1_000
-        while True:
-            await asyncio.sleep(TICK_S)
+
+        async def run_if_due() -> None:
+            nonlocal due_ms
             if (now_ms := context.clock_ms()) < due_ms:
-                continue
+                return
             due_ms = now_ms + INTERVAL_MS
             in_force = await asyncio.to_thread(rules.in_force, context.state(), now_ms)
             problems: Sequence[Refused] = ()
-            if any(one.name == name for one in in_force):
+            if any(contract.name == name for contract in in_force):
                 run = await asyncio.to_thread(plugin.attribute, str(plugin.manifest.node_job), "run")
                 problems = await run(context)
-            reported = {one.code for one in self._problems.get(name, ())}
-            for one in problems:
-                if one.code not in reported:
-                    _log.warning(one.code, reason=one.detail)
+            reported = {problem.code for problem in self._problems.get(name, ())}
+            for problem in problems:
+                if problem.code not in reported:
+                    _log.warning(problem.code, reason=problem.detail)
             self._problems[name] = problems
+
+        await periodically(TICK_S, run_if_due, wait_first=True)

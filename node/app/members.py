@@ -21,6 +21,7 @@ from consilium.node.consensus.membership import (
 from consilium.node.stores.state_scan import search
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.logging.setup import register_log_names
+from consilium.runtime.periodic import periodically
 
 NAMES_EVERY_S: Final = 3_600.0
 """The interval between state scans for member names.
@@ -76,9 +77,11 @@ class Members:
 
     async def read_names(self) -> None:
         """Periodically read from state the names of members that are not in the configuration."""
-        while True:
+
+        async def read() -> None:
             self.update_names(await self._voted_names())
-            await asyncio.sleep(NAMES_EVERY_S)
+
+        await periodically(NAMES_EVERY_S, read)
 
     async def _voted_names(self) -> dict[bytes, str]:
         current = await asyncio.to_thread(members, self._executor, self._peers)

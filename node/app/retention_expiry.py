@@ -11,10 +11,12 @@ import structlog
 from consilium.contracts.erasure import retention_rules
 from consilium.contracts.kernel import keys
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import Failure, Tolerance, periodically
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 
-BACKOFF: Final = Retry(first_s=2.0, max_s=60.0)
+ROUND_EVERY_S: Final = 2.0
+BACKOFF: Final = Retry(first_s=4.0, max_s=60.0)
 
 _log = structlog.get_logger("consilium.eraser")
 
@@ -52,12 +54,11 @@ class RetentionExpiry:
 
     async def run(self) -> None:
         """Run until cancelled. A round that the database refuses is logged and retried."""
-        failures = 0
-        while True:
-            await asyncio.sleep(BACKOFF.delay_s(failures + 1))
-            try:
-                await asyncio.to_thread(self.round)
-                failures = 0
-            except Refused as refusal:
-                _log.warning(refusal.code, reason=refusal.detail)
-                failures += 1
+
+        def report(failure: Failure) -> None:
+            _log.warning(failure.error.code, reason=failure.error.detail)
+
+        tolerance = Tolerance((Refused,), report, BACKOFF)
+        await periodically(
+            ROUND_EVERY_S, lambda: asyncio.to_thread(self.round), wait_first=True, tolerance=tolerance
+        )

@@ -47,6 +47,7 @@ from consilium.node.metrics.registry import Metrics
 from consilium.node.rpc.history import HistoryFile
 from consilium.node.stores.disk import OpenStores, open_stores
 from consilium.p2p.mesh import Mesh
+from consilium.runtime.periodic import periodically
 
 TICK_S: Final = 1.0
 
@@ -193,13 +194,14 @@ class _Node:
             count_commit(self._metrics, commit)
 
     async def _tick(self) -> None:
-        while True:
-            await asyncio.sleep(TICK_S)
+        async def tick() -> None:
             self._kernel.driver.tick()
             self._kernel.broadcasts.say_tip()
             self._members.expire_replaced_keys(self._kernel.mesh)
             with self._supervisor.apart("metrics"):
                 sample_kernel(self._metrics, self._kernel, self._services)
+
+        await periodically(TICK_S, tick, wait_first=True)
 
     # Configuration reloads
 

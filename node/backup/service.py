@@ -31,6 +31,7 @@ from consilium.node.rpc.streams import PIECE_TIMEOUT_S, Route
 from consilium.node.stores.disk import Stores
 from consilium.runtime import disk_errors
 from consilium.runtime.clock import monotonic_s, thread_cpu_s, wall_ms
+from consilium.runtime.periodic import Pause, periodically
 from consilium.runtime.retry import Retry
 from consilium.runtime.threads import own_threads
 
@@ -96,9 +97,7 @@ class BackupService:
 
     async def watch_status(self) -> None:
         """Follow the status file, which commands also write."""
-        while True:
-            await asyncio.to_thread(self._read_status)
-            await asyncio.sleep(STATUS_EVERY_S)
+        await periodically(STATUS_EVERY_S, lambda: asyncio.to_thread(self._read_status))
 
     async def finish_restore(
         self, is_current: Callable[[], bool], reapply_erasures: Callable[[], object]
@@ -110,16 +109,19 @@ class BackupService:
         async def has_caught_up() -> bool:
             return is_current()
 
-        while True:
-            if (request := await asyncio.to_thread(_version_of, marker)) is not None:
-                await asyncio.to_thread(reapply_erasures)
-                await CAUGHT_UP_POLL.poll(has_caught_up)
-                await asyncio.to_thread(reapply_erasures)
-                if await asyncio.to_thread(_version_of, marker) != request:
-                    continue  # Another process has imported more files meanwhile.
-                await asyncio.to_thread(marker.unlink)
-                _log.info("backup.erasures_reapplied")
-            await asyncio.sleep(STATUS_EVERY_S)
+        async def reapply_if_requested() -> Pause | None:
+            if (request := await asyncio.to_thread(_version_of, marker)) is None:
+                return None
+            await asyncio.to_thread(reapply_erasures)
+            await CAUGHT_UP_POLL.poll(has_caught_up)
+            await asyncio.to_thread(reapply_erasures)
+            if await asyncio.to_thread(_version_of, marker) != request:
+                return Pause(0)  # Another process has imported more files meanwhile.
+            await asyncio.to_thread(marker.unlink)
+            _log.info("backup.erasures_reapplied")
+            return None
+
+        await periodically(STATUS_EVERY_S, reapply_if_requested)
 
     async def ship_journal(self) -> None:
         """Ship the journal while a target is configured."""

@@ -21,6 +21,7 @@ from consilium.ledger.execution import OK
 from consilium.ledger.state import StateReader
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
+from consilium.runtime.periodic import periodically
 
 LOOK_S: Final = 2.0
 SILENT_BEFORE_MS: Final = 60_000
@@ -68,9 +69,7 @@ class RuleWatch:
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        while True:
-            await self.look()
-            await asyncio.sleep(self._look_s)
+        await periodically(self._look_s, self.look)
 
     async def look(self) -> None:
         """Report the pending upgrades that this validator supports, and warn about the others."""

@@ -31,7 +31,7 @@ from consilium.node.custody.resharing.exchange import KINDS as REPAIR_KINDS
 from consilium.node.custody.resharing.service import Repair, RepairPolicy
 from consilium.node.metrics.registry import Metrics
 from consilium.node.peers.port import Peers
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import periodically
 from consilium.storage.kv import KeyValue
 from consilium.storage.pending_attestations import PendingErasures
 from consilium.storage.releases import ReleaseJournal
@@ -288,11 +288,12 @@ class SingleShareCounter:
 
     async def run(self) -> None:
         """Recount whenever the stored shares change, until cancelled."""
-        while True:
-            began_s = monotonic_s()
+
+        async def recount() -> None:
             if self._shares.changes != self._counted_changes:
                 await asyncio.to_thread(self.look)
-            await asyncio.sleep(max(LOOK_S, PAUSE_PER_COUNT_S * (monotonic_s() - began_s)))
+
+        await periodically(LOOK_S, recount, rest_factor=PAUSE_PER_COUNT_S)
 
     def look(self) -> None:
         """Recount if the stored shares have changed. Blocks on disk I/O."""

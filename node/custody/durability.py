@@ -22,6 +22,7 @@ from consilium.node.custody.holders import HolderLookup, Holders
 from consilium.node.custody.peer_messages import Holding
 from consilium.node.custody.replication import Replicator
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import periodically
 from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore
 
@@ -65,11 +66,13 @@ class Durability:
 
     async def run(self) -> None:
         """Follow the replication factor and the membership until cancelled."""
-        while True:
-            await asyncio.sleep(REFRESH_S)
+
+        async def refresh() -> None:
             self._network = await asyncio.to_thread(self._read_network)
             if not self._short() and self._replicator.missing <= self._replicator.repair.untried:
                 self._whole_s = monotonic_s()
+
+        await periodically(REFRESH_S, refresh, wait_first=True)
 
     async def of(self, identifiers: Sequence[bytes]) -> list[RecordDurability]:
         """Ask the custodians of at most HOLDINGS_RECORDS_MAX records what they hold."""

@@ -22,6 +22,7 @@ from consilium.contracts.access.disclosures import (
 from consilium.contracts.registry import operation
 from consilium.ledger.execution import OK
 from consilium.node.consensus.ports import OperationSubmitter
+from consilium.runtime.periodic import periodically
 from consilium.runtime.retry import Retry
 from consilium.storage.releases import PendingRelease, ReleaseJournal
 
@@ -129,6 +130,6 @@ class ReleaseReporter:
         return code
 
     async def _forget(self) -> None:
-        while True:
-            await asyncio.to_thread(self._journal.forget, self._clock_ms() - KEPT_MS)
-            await self._sleep(FORGET_EVERY_S)
+        await periodically(
+            FORGET_EVERY_S, lambda: asyncio.to_thread(self._journal.forget, self._clock_ms() - KEPT_MS)
+        )

@@ -16,6 +16,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import EVENT_BYTES_MAX
 from consilium.ledger.validators import ValidatorSet
 from consilium.node.stores.state_scan import Row, search
+from consilium.runtime.periodic import periodically
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, Place
 
@@ -56,9 +57,7 @@ class LicenceWatch:
     async def run(self) -> None:
         """Scan the state once, and then follow new licences until cancelled."""
         await self.scan()
-        while True:
-            await asyncio.to_thread(self.look)
-            await asyncio.sleep(LOOK_EVERY_S)
+        await periodically(LOOK_EVERY_S, lambda: asyncio.to_thread(self.look))
 
     async def scan(self) -> None:
         """Find the existing licences."""

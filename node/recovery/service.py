@@ -16,6 +16,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.executor import Executor
 from consilium.node.recovery import requests
 from consilium.node.recovery.coordinator import RecoveryCoordinator
+from consilium.runtime.periodic import periodically
 
 REQUESTS_EVERY_S: Final = 0.5
 UNNAMED_CHARS: Final = 16
@@ -49,15 +50,16 @@ class RecoveryService:
 
     async def run(self) -> None:
         """Carry out the operator's requests until cancelled."""
-        while True:
-            await asyncio.sleep(REQUESTS_EVERY_S)
-            request = await asyncio.to_thread(requests.take, self._data_dir)
-            if request is not None:
-                try:
-                    await self._carry_out(request)
-                except Refused as refusal:
-                    _log.warning("recovery.refused", reason=refusal.detail)
-                    self._refused = {"id": request.id, "reason": refusal.detail}
+        await periodically(REQUESTS_EVERY_S, self._take_request, wait_first=True)
+
+    async def _take_request(self) -> None:
+        request = await asyncio.to_thread(requests.take, self._data_dir)
+        if request is not None:
+            try:
+                await self._carry_out(request)
+            except Refused as refusal:
+                _log.warning("recovery.refused", reason=refusal.detail)
+                self._refused = {"id": request.id, "reason": refusal.detail}
 
     async def _carry_out(self, request: requests.Request) -> None:
         if request.generation != self._executor.context.generation:

@@ -26,6 +26,7 @@ from consilium.node.mempool.pool import Mempool
 from consilium.node.rpc.history import SAMPLE_INTERVAL_S, HistoryFile, StatusHistory
 from consilium.p2p.mesh import Mesh
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import periodically
 
 STALE_TIP_MS: Final = 120_000
 """A node whose newest block is older than this reports itself as unhealthy."""
@@ -80,13 +81,15 @@ class NodeStatus:
         """Add a sample to the history and its file at each interval, until cancelled."""
         if not self.history.since(0):
             self.history.restore(await asyncio.to_thread(file.load), self.clock_ms())
-        while True:
+
+        async def sample() -> None:
             self.history.record(self.clock_ms(), self.status())
             with suppress(
                 OSError
             ):  # The storage section reports a failing disk, and the next save catches up.
                 await asyncio.to_thread(file.save, self.history.since(0))
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
+
+        await periodically(SAMPLE_INTERVAL_S, sample)
 
     def status(self) -> dict[str, Any]:
         """See `NodeApi.status`."""

@@ -17,6 +17,7 @@ from consilium.contracts.people.representation import ACCOUNTS
 from consilium.contracts.records import records, takeover
 from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
+from consilium.runtime.periodic import Failure, Pause, Tolerance, periodically
 from consilium.runtime.retry import Retry
 from consilium.storage.chain import ChainStore
 from consilium.storage.events import EVENT_INDEX_LAST, EVENTS_READ_MAX, Place
@@ -42,14 +43,14 @@ class ClaimedAccounts:
 
     async def run(self) -> None:
         """Work until cancelled. If the database is unavailable, the same page is tried again later."""
-        failures = 0
-        while True:
-            try:
-                pause_s, failures = PAUSE_S if await asyncio.to_thread(self.step) else IDLE_S, 0
-            except Refused as refusal:
-                _log.warning("wallets.secrets_kept", code=refusal.code)
-                pause_s, failures = BACKOFF.delay_s(failures + 1), failures + 1
-            await asyncio.sleep(pause_s)
+
+        async def work() -> Pause | None:
+            return Pause(PAUSE_S) if await asyncio.to_thread(self.step) else None
+
+        def report(failure: Failure) -> None:
+            _log.warning("wallets.secrets_kept", code=failure.error.code)
+
+        await periodically(IDLE_S, work, tolerance=Tolerance((Refused,), report, BACKOFF))
 
     def step(self) -> bool:
         """Examine one page of events and one of state, and return whether more are waiting. This blocks."""

@@ -24,6 +24,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.witnessing.archive import FOLDER, Archive, Entry
 from consilium.node.witnessing.requests import Requests
 from consilium.runtime.files import load_node_key, read_bounded
+from consilium.runtime.periodic import Pause, periodically
 from consilium.storage.chain import ChainStore
 
 COMMIT_WAIT_MS: Final = 5_000
@@ -73,9 +74,12 @@ class Publisher:
         wait_ms = min(COMMIT_WAIT_MS, interval_ms // 2)
         async with open_session(None, keeps=False) as http:
             requests = Requests(http, self._store.consistency_proof, self._section.timeout_ms / 1000)
-            while True:
+
+            async def publish() -> Pause:
                 await self.publish(requests, (self._clock_ms() - wait_ms) // interval_ms * interval_ms)
-                await asyncio.sleep((interval_ms - (self._clock_ms() - wait_ms) % interval_ms) / 1000)
+                return Pause((interval_ms - (self._clock_ms() - wait_ms) % interval_ms) / 1000)
+
+            await periodically(interval_ms / 1000, publish)
 
     async def load(self) -> None:
         """Read the archive's index, and the times of the last successes."""

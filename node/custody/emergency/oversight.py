@@ -27,6 +27,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.consensus.ports import InstitutionSubmitter
 from consilium.node.custody.emergency.api import Alarms, ReleasedSummary, ReviewBacklog, Signer
 from consilium.node.custody.emergency.summaries import SummaryService
+from consilium.runtime.periodic import periodically
 from consilium.storage.height import Tip
 
 LOOK_S: Final = 2.0
@@ -91,9 +92,7 @@ class Oversight:
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        while True:
-            await self.look()
-            await asyncio.sleep(self._look_s)
+        await periodically(self._look_s, self.look)
 
     async def look(self) -> None:
         """Update the alarms, and report offline accesses and overdue reviews."""

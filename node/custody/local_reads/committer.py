@@ -25,6 +25,7 @@ from consilium.ledger.state import StateReader
 from consilium.node.consensus.ports import OperationSubmitter
 from consilium.node.custody.local_reads.log import Logged
 from consilium.node.custody.local_reads.service import LocalReadService
+from consilium.runtime.periodic import periodically
 
 LOOK_S: Final = 5.0
 GATHER_MS: Final = 10 * 60 * 1000
@@ -70,9 +71,7 @@ class ReadingsCommitter:
     async def run(self) -> None:
         """Verify the whole log once, then check periodically until cancelled."""
         await asyncio.to_thread(self._desk.log.check, self._desk.is_batch_end)
-        while True:
-            await self.look()
-            await asyncio.sleep(LOOK_S)
+        await periodically(LOOK_S, self.look)
 
     async def look(self) -> None:
         """Commit a batch of local access log entries to the ledger if one is due, and report the backlog."""

@@ -43,6 +43,7 @@ from consilium.node.custody.resharing.report import RepairReport, report
 from consilium.node.custody.resharing.survey import DELIVERY_S, Survey
 from consilium.node.peers.port import Peers
 from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import Pause, periodically
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.chain import ChainStore
 from consilium.storage.shares import ShareVault
@@ -125,9 +126,11 @@ class Repair:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        while True:
-            is_busy = self._is_current() and await self.round()
-            await asyncio.sleep(SURVEY_S if is_busy else PAUSE_S)
+
+        async def work() -> Pause | None:
+            return Pause(SURVEY_S) if self._is_current() and await self.round() else None
+
+        await periodically(PAUSE_S, work)
 
     async def round(self) -> bool:
         """Survey the ledger and make the repairs that are due. Return whether more work is waiting."""

@@ -20,6 +20,7 @@ from consilium.node.membership.invitations.invitation import Invitation, read_in
 from consilium.node.membership.invitations.joining_node import KEPT_FILE, arrival_of, hand_in
 from consilium.node.membership.invitations.progress import describe_progress
 from consilium.runtime.files import FileVersion, change_marker
+from consilium.runtime.periodic import periodically
 
 ASK_EVERY_S: Final = 10.0
 LATER: Final = ("invitation.no_answer", "invitation.unknown")
@@ -50,10 +51,12 @@ class AdmissionPoller:
 
     async def run(self) -> None:
         """Poll until cancelled."""
-        while True:
+
+        async def poll() -> None:
             if self._wallet is not None:
                 await self.ask(self._wallet)
-            await asyncio.sleep(self._every_s)
+
+        await periodically(self._every_s, poll)
 
     async def ask(self, wallet: Wallet) -> None:
         """Submit the card using the folder's invitation, if there is one."""

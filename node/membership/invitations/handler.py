@@ -24,6 +24,7 @@ from consilium.node.membership.invitations.invitee_store import Arrival, Ending,
 from consilium.node.membership.invitations.progress import Ledger, Progress, describe_progress, progress
 from consilium.p2p.invitees import VISITORS_MAX, Attend
 from consilium.runtime.clock import monotonic_s, wall_ns
+from consilium.runtime.periodic import periodically
 
 LOOK_S: Final = 1.0
 ANSWER_S: Final = 6.0
@@ -79,9 +80,7 @@ class InvitationHandler:
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
-        while True:
-            await self.look()
-            await asyncio.sleep(LOOK_S)
+        await periodically(LOOK_S, self.look)
 
     async def look(self) -> None:
         """Load new invitations, and advance those whose invitees have connected."""

@@ -27,6 +27,7 @@ from consilium.ledger.validators import ValidatorSet
 from consilium.node.stores.state_scan import Row, search
 from consilium.runtime.clock import wall_ms
 from consilium.runtime.files import read_bounded
+from consilium.runtime.periodic import periodically
 from consilium.storage.chain import ChainStore
 
 AHEAD_MS: Final = 30 * 24 * 60 * 60 * 1000
@@ -198,10 +199,11 @@ class ExpiryWatch:
                         await self._found.wait()
 
     async def _search(self, institution: bytes) -> None:
-        while True:
+        async def search() -> None:
             self._credentials = await of_credentials(self._chain, institution, self._chain.tip.time_ms)
             self._found.set()
-            await asyncio.sleep(SEARCH_EVERY_S)
+
+        await periodically(SEARCH_EVERY_S, search)
 
     def look(self) -> None:
         """Rebuild the list using the last credential search. Blocks on disk I/O."""

@@ -12,6 +12,7 @@ import aiohttp
 from consilium.client.rpc.patient_requests import NotificationChange, NotificationSettings
 from consilium.config.loader import Config
 from consilium.database.lazy import LazyDatabase
+from consilium.runtime.periodic import Pause, periodically
 from consilium.storage.chain import ChainStore
 
 if TYPE_CHECKING:
@@ -49,16 +50,21 @@ class NotificationService:
 
     async def _follow(self) -> None:
         notifier = await asyncio.to_thread(self._opened)
-        while True:
+
+        async def follow() -> Pause | None:
             is_behind = await asyncio.to_thread(notifier.follow)
-            await asyncio.sleep(PAUSE_S if is_behind else IDLE_S)
+            return Pause(PAUSE_S) if is_behind else None
+
+        await periodically(IDLE_S, follow)
 
     async def _deliver(self) -> None:
         notifier = await asyncio.to_thread(self._opened)
         async with aiohttp.ClientSession(cookie_jar=aiohttp.DummyCookieJar()) as http:
-            while True:
-                if not await notifier.send_due(http):
-                    await asyncio.sleep(IDLE_S)
+
+            async def deliver() -> Pause | None:
+                return Pause(0) if await notifier.send_due(http) else None
+
+            await periodically(IDLE_S, deliver)
 
     def _opened(self) -> Notifier:
         from consilium.node.services.notifications.notifier import Notifier

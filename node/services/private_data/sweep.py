@@ -15,7 +15,7 @@ import structlog
 
 from consilium.contracts.kernel.private_data_kinds import LetterKind
 from consilium.contracts.records.tombstones import ERASED_PATIENTS
-from consilium.runtime.clock import monotonic_s
+from consilium.runtime.periodic import periodically
 from consilium.runtime.threads import in_vault_thread
 from consilium.storage.vault.port import EnvelopeStore
 from consilium.storage.vault.private_data import PrivateDataIndex
@@ -61,10 +61,7 @@ class PrivateDataSweep:
 
     async def run(self) -> None:
         """Run until cancelled. Only a local fault ends the task."""
-        while True:
-            began_s = monotonic_s()
-            await self.round()
-            await asyncio.sleep(max(PAUSE_S, PAUSE_FACTOR * (monotonic_s() - began_s)))
+        await periodically(PAUSE_S, self.round, rest_factor=PAUSE_FACTOR)
 
     async def round(self) -> int:
         """Delete unreferenced private data, and return the number of items."""

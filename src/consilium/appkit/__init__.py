@@ -145,6 +145,7 @@ if TYPE_CHECKING:
         write_atomically,
     )
     from consilium.runtime.lazy_exports import lazy_module
+    from consilium.runtime.periodic import periodically
     from consilium.runtime.retry import CONFLICT, LOCAL_WAIT, Retry
 else:
     __getattr__ = lazy_exports(__name__)
@@ -279,6 +280,7 @@ __all__ = [
     "output",
     "passphrase",
     "patients_in",
+    "periodically",
     "person",
     "plain_value",
     "plugins",

@@ -16,7 +16,7 @@ from consilium.client.transactions.outbox import Outbox
 from consilium.client.wallet import Wallet
 from consilium.contracts.records import records
 from consilium.database.filings import FOLLOWED_TYPES
-from consilium.ingest.driver import ChartImport
+from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import BundleOutbox, Closing, settle_chart
 from consilium.ingest.matching.deduplication import DeduplicationResult, Deletion

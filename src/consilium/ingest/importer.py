@@ -26,10 +26,11 @@ from consilium.client.wallet import Wallet
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records as charts
 from consilium.ingest import enrolment
+from consilium.ingest.chart_import import ChartImport
 from consilium.ingest.classification.links import SourcedResource, named_classes
 from consilium.ingest.classification.part2 import Part2Lookup
 from consilium.ingest.classification.table import Table, extended_table, network_table
-from consilium.ingest.driver import ChartImport, ImportDriver
+from consilium.ingest.driver import ImportDriver
 from consilium.ingest.matching.fingerprints import RecordFingerprint
 from consilium.ingest.matching.reconciliation import fingerprint_records, own_lines
 from consilium.ingest.payloads import Prepared, prepare

@@ -32,10 +32,11 @@ from consilium.database.journal import wait_until_shipped
 from consilium.database.managed_wallets import CLAIMED
 from consilium.database.wallet_folder import KEY_DIGITS, PASSPHRASE_BYTES, PASSPHRASE_FILE, wallet_name
 from consilium.ingest import enrolment
+from consilium.ingest.chart_import import ChartImport, QueuedRun
 from consilium.ingest.chart_journal import ChartJournal
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.driver import ChartImport, ImportDriver, QueuedRun
+from consilium.ingest.driver import ImportDriver
 from consilium.ingest.intake_classifier import ImportClassifier
 from consilium.ingest.interrupted_imports import is_complete, settle_import
 from consilium.ingest.managed_accounts import ManagedAccounts

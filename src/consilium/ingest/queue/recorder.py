@@ -25,9 +25,9 @@ from consilium.client.rpc import Cursor, RpcClient
 from consilium.client.session import Session, new_id
 from consilium.client.wallet.classes import ClassMap
 from consilium.contracts.records import records, tombstones
+from consilium.ingest.chart_import import QueuedRun
 from consilium.ingest.classification.part2 import IssuedCredentials
 from consilium.ingest.classification.table import Table
-from consilium.ingest.driver import QueuedRun
 from consilium.ingest.intake import Intake
 from consilium.ingest.matching.deduplication import Deletion
 from consilium.ingest.matching.journal import IntakeJournal

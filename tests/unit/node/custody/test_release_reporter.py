@@ -21,7 +21,6 @@ from consilium.ledger import codec
 from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX, Operation
 from consilium.node.custody.release_reporter import (
     BACKOFF,
-    FORGET_EVERY_S,
     GATHER_S,
     ReleaseReporter,
 )
@@ -106,8 +105,6 @@ async def test_it_runs_by_itself_waits_for_more_and_backs_off() -> None:
     heard = asyncio.Event()
 
     async def sleep(seconds: float) -> None:
-        if seconds == FORGET_EVERY_S:
-            await asyncio.Event().wait()
         naps.append(seconds)
         await asyncio.sleep(0)
 

@@ -27,6 +27,7 @@ from consilium.appkit import (
     option,
     options,
     passphrase,
+    periodically,
     say,
     signed,
     variant,
@@ -144,22 +145,26 @@ async def _has_news(at: Gateway) -> bool:
 
 async def _run_every_minute(at: Gateway, report: Report, tally: listener.Tally) -> None:
     """Run the gateway's periodic work every minute, retrying while the network is unreachable."""
-    minute, is_told = 0, False
-    while True:
-        if at.minute != minute or await _has_news(at):
-            minute = at.minute
-            try:
-                done = await at.tick()
-            except Refused as refusal:
-                if not is_network_outage(refusal):
-                    raise
-                if not is_told:
-                    report.note(f"{refusal}: acknowledged readings are stored and will be anchored later")
-                is_told = True
-            else:
-                is_told = False
-                _report_minute(report, done, tally)
-        await asyncio.sleep(LOOK_EVERY_S)
+    minute, is_reported = 0, False
+
+    async def tick_if_due() -> None:
+        nonlocal minute, is_reported
+        if at.minute == minute and not await _has_news(at):
+            return
+        minute = at.minute
+        try:
+            done = await at.tick()
+        except Refused as refusal:
+            if not is_network_outage(refusal):
+                raise
+            if not is_reported:
+                report.note(f"{refusal}: acknowledged readings are stored and will be anchored later")
+            is_reported = True
+        else:
+            is_reported = False
+            _report_minute(report, done, tally)
+
+    await periodically(LOOK_EVERY_S, tick_if_due)
 
 
 def _report_minute(report: Report, done: TickResult, tally: listener.Tally) -> None:

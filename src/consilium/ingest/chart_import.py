@@ -1,0 +1,67 @@
+"""The description of one import, which `ingest.driver` carries out."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from consilium.client.wallet import Wallet
+from consilium.client.wallet.classes import ClassMap
+from consilium.ingest.matching.deduplication import Deletion
+from consilium.ingest.matching.fingerprints import RecordFingerprint
+from consilium.ingest.payloads import Prepared
+from consilium.ingest.revisions import Eraser
+from consilium.ingest.validation.bundle import Bundle
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedRun:
+    """What the ingestion queue adds to an import.
+
+    Attributes:
+        deletions: The resources to withdraw, in the same bundle.
+        keep_same: Stores `FileImportResult.same` before any record is sent.
+        erase: Requests the erasure of records that were entered in error.
+        move: Queues deletions for the patient from whose chart a resource has moved.
+        recorded: The ids of entries that the ledger already has. They are classified with the others, but not sent.
+        resumed: The bundle that an earlier attempt left incomplete.
+        seed: Makes the ids of further records the same in every attempt.
+        is_small: Whether the run is so small that it should share thread switches with other patients' runs.
+    """
+
+    deletions: Sequence[Deletion]
+    keep_same: Callable[[Mapping[bytes, bytes]], Awaitable[None]]
+    erase: Eraser
+    move: Callable[[bytes, Sequence[Deletion]], Awaitable[None]]
+    recorded: Collection[bytes] = ()
+    resumed: bytes | None = None
+    seed: bytes = b""
+    is_small: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ChartImport:
+    """One patient's resources, and the steps that differ between their sources.
+
+    Attributes:
+        classify: Classifies the bundle in a worker thread. It receives the date of birth that the chart has, or "".
+        open_account: Enrols the patient if necessary. It returns their category map, or None without their wallet.
+            The driver calls it after the comparison, so that a failed condition leaves no account behind.
+        again: Whether to record duplicates too.
+        known: The institution's records in the chart, for a driver without a journal.
+        source: The file's name, for the review queue.
+        digest: Identifies the file or the queued run in the journal.
+        wallet: The patient's wallet, with which the journal learns the categories of records that it did not know.
+    """
+
+    patient: bytes
+    bundle: Bundle
+    classify: Callable[[str], Prepared]
+    open_account: Callable[[], Awaitable[ClassMap | None]]
+    again: bool = False
+    progress: Callable[[int, int], None] = lambda done, total: None
+    known: Sequence[RecordFingerprint] = ()
+    source: str = ""
+    digest: bytes = b""
+    wallet: Wallet | None = None
+    run: QueuedRun | None = None
