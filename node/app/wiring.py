@@ -1,6 +1,6 @@
 """The node's composition root, which connects its parts, starts them and stops them.
 
-`kernel` builds the parts that commit blocks, `listeners` builds the servers for clients, and `services` builds the rest.
+`kernel` builds the parts that commit blocks, `listeners` builds the RPC servers, and `services` builds the rest.
 """
 
 from __future__ import annotations
