@@ -11,7 +11,7 @@ import pytest
 from scripts._unpack import unpack
 from tests.architecture.rules import PACKAGE, PROJECT, product_files
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
 
 HOOK_SWITCHES = {"CONSILIUM_COMPILED": "0", "CONSILIUM_PORTAL": "0"}
 """test_wheel.py tests the extension, and the portal is built for one of the three wheels."""
