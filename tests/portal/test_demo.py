@@ -125,6 +125,19 @@ async def test_staff_without_a_licence_start_on_their_own_page(
         assert await tab.page.locator("#navigation a[href='#/hours']").count() == (role == "doctor")
 
 
+async def test_staff_without_a_licence_are_told_why_they_get_no_chart(
+    visitor: Visitor, addresses: list[str], tmp_path: Path
+) -> None:
+    await open_roles_page(visitor, addresses[-1])
+    tab = await log_in_as(visitor, "operator", tmp_path)
+    await tab.page.locator(".page[data-shown]").wait_for()
+    await tab.page.evaluate(f"location.hash = '#/chart/{'a' * 32}'")
+    await expect(tab.page.locator("cs-chart-status")).to_contain_text("no valid clinical licence")
+    await tab.page.close()
+    assert all("status of 403" in complaint for complaint in visitor.complaints)
+    visitor.complaints.clear()
+
+
 async def test_the_roles_page_rejects_other_host_names(addresses: list[str]) -> None:
     async with aiohttp.ClientSession() as http:
         for host, status in (("localhost", 200), ("demo.example", 403)):
