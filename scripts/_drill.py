@@ -40,7 +40,7 @@ from scripts.drill_acts.acts import ACTS, AFTER_UPGRADE, UPGRADE, Drill  # noqa:
 from scripts.drill_acts.people import Reader  # noqa: E402
 from scripts.drill_acts.record import Transcript  # noqa: E402
 from tests.cluster.load import Load  # noqa: E402
-from tests.cluster.test_upgrade import forget_later_sections  # noqa: E402
+from tests.cluster.upgrade_fixtures import forget_later_sections  # noqa: E402
 from tests.s3_mock import Store, s3_mock  # noqa: E402
 
 WRITE_PAUSE_S = 1.0

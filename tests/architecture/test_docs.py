@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from tests.architecture.docs_fixtures import CODE, _anchors
 from tests.architecture.rules import FLOORS, PACKAGE, PROJECT
 from tests.tables import for_each
 
@@ -19,18 +20,11 @@ FOLDERS = (*FLOORS, "deploy", "docs", "scripts", "src/consilium", "src/native", 
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[A-Za-z0-9_./-]*)(?![<A-Za-z0-9_./-])")
 LINK = re.compile(r"\[[^\]]+\]\(([^)\s#]*)(?:#([^)\s]+))?\)")
 TEST = re.compile(r"`([\w/]+\.py)::(test_\w+)`")
-CODE = re.compile(r"```.*?```", re.DOTALL)
 
 
 def _names(page: Path) -> list[str]:
     """Not those that end in a placeholder, as `tests/unit/contracts/test_<module>.py`."""
     return [name.rstrip("./") for name in PATH.findall(page.read_text(encoding="utf-8"))]
-
-
-def _anchors(page: Path) -> set[str]:
-    """The headings of a page, as links name them."""
-    headings = re.findall(r"^#+ (.+)$", CODE.sub("", page.read_text(encoding="utf-8")), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 def _exists(name: str) -> bool:

@@ -39,13 +39,13 @@ from consilium.ingest.validation.bundle import parse_bundle
 from consilium.ledger.errors import Refused
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
 from tests.cluster.application_gateway import Caller
+from tests.cluster.application_privacy_fixtures import claim
+from tests.cluster.database_faults_fixtures import acknowledgement
+from tests.cluster.deployed_network_fixtures import HIV, chart
 from tests.cluster.endpoint import endpoint_of
-from tests.cluster.test_application_privacy import claim
-from tests.cluster.test_database_faults import acknowledgement
-from tests.cluster.test_deployed_network import HIV, chart
-from tests.cluster.test_fhir_writing import anchored, send
-from tests.cluster.test_following import Killed
-from tests.cluster.test_own_records import PASSPHRASE
+from tests.cluster.fhir_writing_fixtures import anchored, send
+from tests.cluster.following_fixtures import Killed
+from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.cluster.walkthroughs import Walker, append
 from tests.hospital_server import Hospital, running
 from tests.notification_servers import Device

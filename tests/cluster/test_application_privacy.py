@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from datetime import UTC, datetime
 
 import pytest
 
@@ -12,36 +11,13 @@ from consilium.client.operations.charts import patient_data
 from consilium.client.wallet import Wallet, save
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.application_privacy_fixtures import claim
 from tests.cluster.desk import Desk
-from tests.cluster.test_own_records import PASSPHRASE, committed
+from tests.cluster.own_records_fixtures import PASSPHRASE, committed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 CLINIC, OTHER, INSURER = 0, 1, 3
-
-
-def claim(number, service):
-    today = datetime.now(UTC).date().isoformat()
-    return {
-        "resourceType": "Claim",
-        "status": "active",
-        "use": "claim",
-        "created": today,
-        "identifier": [{"system": "https://clinic.example/claims", "value": number}],
-        "patient": {"reference": "Patient/77", "display": "Ada Example"},
-        "diagnosis": [{"sequence": 1, "diagnosisCodeableConcept": {"text": "Brittle asthma"}}],
-        "insurance": [{"sequence": 1, "focal": True, "coverage": {"reference": "Coverage/9"}}],
-        "item": [
-            {
-                "sequence": 1,
-                "servicedDate": today,
-                "net": {"value": 150, "currency": "USD"},
-                "productOrService": {
-                    "coding": [{"system": "https://claims.example.org/service", "code": service}]
-                },
-            }
-        ],
-    }
 
 
 async def test_a_patient_sees_and_erases_what_applications_hold(tmp_path):

@@ -8,9 +8,9 @@ from consilium.contracts.access.consent import Provision
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
-from tests.cluster.test_fhir_endpoint import DAY_MS, HOSPITAL, Ward, until_status
-from tests.cluster.test_fhir_senders import export
-from tests.cluster.test_fhir_writing import send
+from tests.cluster.fhir_endpoint_fixtures import DAY_MS, HOSPITAL, Ward, until_status
+from tests.cluster.fhir_senders_fixtures import export
+from tests.cluster.fhir_writing_fixtures import send
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

@@ -2,37 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
 import shutil
-import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from consilium.node.stores.disk import CHAIN_FOLDER
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.backup_fixtures import COMMAND_TIMEOUT_S, consilium
 from tests.cluster.chains import common_chain
 
 pytestmark = pytest.mark.cluster
-
-COMMAND_TIMEOUT_S = 60.0
-
-
-async def consilium(*arguments: str) -> tuple[int, Any]:
-    process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "consilium.cli.main",
-        *arguments,
-        "--json",
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    async with asyncio.timeout(COMMAND_TIMEOUT_S):
-        output, errors = await process.communicate()
-    return process.returncode or 0, json.loads(output or b"null") if output else errors.decode()
 
 
 async def test_a_running_node_is_backed_up_and_restored(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.canary_scenarios import CLINIC, PAYER, SCENARIOS, WAYS_IN, Journey, demo_of
 from tests.cluster.canary_search import ENCRYPTED_RECORD, Canaries, Institution, Recovery, readable
 from tests.cluster.founded_network import command
-from tests.cluster.test_own_records import PASSPHRASE
+from tests.cluster.own_records_fixtures import PASSPHRASE
 from tests.notification_servers import notification_servers
 
 DISCLOSURES = {

@@ -7,8 +7,8 @@ import pytest
 from consilium.database import open_database
 from consilium.database.managed_wallets import ManagedWallets
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.backup_fixtures import consilium
 from tests.cluster.desk import Desk
-from tests.cluster.test_backup import consilium
 from tests.unit.ingest.sources import NORA, export, observation, person
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

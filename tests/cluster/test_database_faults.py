@@ -16,14 +16,14 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.config.simulated_clock import clock_environment
 from consilium.database.backends import _ADVISORY_LOCKS
 from consilium.gateway.bulk.wards.list_store import PatientListStore
-from consilium.gateway.mllp.frames import framed
 from consilium.gateway.subscriptions import requests, topics
 from consilium.runtime.net.ports import reserve_port
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.database_faults_fixtures import acknowledgement
 from tests.cluster.endpoint import endpoint_at, gateway_command
-from tests.cluster.test_fhir_endpoint import HOSPITAL, Ward
-from tests.cluster.test_several_gateways import FHIR, SITE, Balancer, create, log_in, result
-from tests.unit.cli.node.test_database import diagnosed
+from tests.cluster.fhir_endpoint_fixtures import HOSPITAL, Ward
+from tests.cluster.several_gateways_fixtures import FHIR, SITE, Balancer, create, log_in, result
+from tests.unit.cli.node.database_fixtures import diagnosed
 from tests.unit.gateway.smart.hospital import BACK, Provider, serving
 from tests.unit.gateway.subscriptions.desk import hook
 from tests.unit.ingest.readers.hl7v2 import messages
@@ -117,16 +117,6 @@ async def send(balancer, planned):
     return {
         name: (one.status, one.headers.get("Retry-After")) for name, one in zip(planned, answers, strict=True)
     }
-
-
-async def acknowledgement(port, text):
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    try:
-        writer.write(framed(text.encode()))
-        return (await reader.readuntil(b"\x1c\r")).decode()
-    finally:
-        writer.close()
-        await writer.wait_closed()
 
 
 async def test_writes_are_retryable_while_the_database_is_full_or_locked(postgresql):

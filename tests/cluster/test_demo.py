@@ -6,33 +6,15 @@ import os
 import re
 import signal
 import subprocess
-import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.demo_fixtures import COLUMNS, environment, home as home, run
+
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
-COLUMNS = 80
 STOP_TIMEOUT_S = 60
-
-
-@pytest.fixture
-def home(tmp_path: Path) -> Iterator[Path]:
-    yield tmp_path
-    run(tmp_path, "consilium demo --stop")
-
-
-def environment(home: Path) -> dict[str, str]:
-    programs = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    return {"HOME": str(home), "PATH": programs, "COLUMNS": str(COLUMNS), "LC_ALL": "C.UTF-8"}
-
-
-def run(home: Path, command: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        ["bash", "-c", command], cwd=home, env=environment(home), capture_output=True, text=True, check=False
-    )
 
 
 def begun(home: Path) -> subprocess.Popen[str]:

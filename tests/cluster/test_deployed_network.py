@@ -7,7 +7,6 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import aiohttp
 import pytest
@@ -15,13 +14,10 @@ import pytest
 from consilium import sdk
 from consilium.client.rpc.proxy import PIECE_BYTES_MAX
 from consilium.client.wallet import Wallet
+from tests.cluster.deployed_network_fixtures import HIV, NAMES, chart, import_chart, permit
 from tests.cluster.endpoint import Endpoint, endpoint_at
+from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.founded_network import command, founded, session_at
-from tests.cluster.test_fhir_writing import anchored, send
-
-NAMES = ("west", "north", "south", "east")
-PULSE = {"coding": [{"system": "http://loinc.org", "code": "8867-4"}]}
-HIV = {"coding": [{"system": "http://snomed.info/sct", "code": "86406008"}]}
 
 Hospitals = dict[str, Path]
 
@@ -41,44 +37,6 @@ async def gateway_at(folder: Path) -> AsyncIterator[Endpoint]:
         folder, doctor.identity, {**os.environ, "CONSILIUM_GATEWAY_PORT": "0"}
     ) as endpoint:
         yield endpoint
-
-
-def chart(number: int) -> dict[str, Any]:
-    """A patient, a pulse and an HIV diagnosis."""
-    urls = [f"urn:uuid:00000000-0000-4000-8000-{number:010}{entry:02}" for entry in range(3)]
-    subject = {"subject": {"reference": urls[0]}}
-    resources = [
-        {
-            "resourceType": "Patient",
-            "identifier": [{"type": {"text": "MRN"}, "system": "urn:ward", "value": str(number)}],
-            "name": [{"family": f"Example{number}", "given": ["Ada"]}],
-            "birthDate": f"198{number}-01-02",
-        },
-        {"resourceType": "Observation", "status": "final", "code": PULSE, "valueInteger": 72, **subject},
-        {"resourceType": "Condition", "code": HIV, **subject},
-    ]
-    entries = [
-        {"fullUrl": url, "resource": one, "request": {"method": "POST", "url": one["resourceType"]}}
-        for url, one in zip(urls, resources, strict=True)
-    ]
-    return {"resourceType": "Bundle", "type": "transaction", "entry": entries}
-
-
-async def permit(folder: Path, patient: str, reader: str, *conditions: str) -> None:
-    kept = folder / "patients"
-    wallet = ("--wallet", kept / patient, "--passphrase-file", kept / "passphrase")
-    terms = ("--grantee", reader, "--class", "all", "--until", "30d", *conditions)
-    await command("consent", "grant", "--node", folder, *wallet, *terms, "--yes")
-
-
-async def import_chart(folder: Path, number: int, scratch: Path) -> str:
-    file = scratch / "chart.json"
-    file.write_text(json.dumps(chart(number)))
-    (imported,) = await command(
-        "records", "import", file, "--node", folder, "--patients", folder / "patients"
-    )
-    assert imported["unserved"] == []
-    return imported["patient"]
 
 
 async def test_a_gateway_reads_the_sensitive_chart_that_another_gateway_wrote(hospitals: Hospitals) -> None:

@@ -17,11 +17,11 @@ from consilium.client.crypto.envelope import envelope_digest
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
+from tests.cluster.deployed_network_fixtures import NAMES, import_chart
 from tests.cluster.founded_network import command, founded, session_at
-from tests.cluster.test_deployed_network import NAMES, import_chart
-from tests.cluster.test_leaving import FINISH, REMOVE
-from tests.cluster.test_quorum_recovery import CONFIRM, RECOVER, Operators
-from tests.cluster.test_runbook import blocks
+from tests.cluster.leaving_fixtures import FINISH, REMOVE
+from tests.cluster.quorum_recovery_fixtures import CONFIRM, RECOVER, Operators
+from tests.cluster.runbook_fixtures import blocks
 from tests.cluster.workload import PATIENTLY, writing
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(2_400)]

@@ -8,32 +8,23 @@ its genesis, and the certificate proves offline who attested.
 from __future__ import annotations
 
 import asyncio
-import os
-import shutil
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from consilium.appkit import plugins
-from consilium.client.crypto.envelope import Context, HeaderFields
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent
-from consilium.client.operations.records import erasure as erasing, records as recording
+from consilium.client.operations.records import erasure as erasing
 from consilium.client.operations.records.erasure_certificate import Certified, verify_certificate
-from consilium.client.operations.records.records import Imported, Payload
-from consilium.client.rpc.streaming import download
 from consilium.client.session import Session
-from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.classes import (
     GENERAL,
     HIV,
 )
 from consilium.contracts.records import records
 from consilium.ledger.batch import verify_batch
-from consilium.ledger.errors import Refused
 from consilium.ledger.execution import execute_genesis
 from consilium.ledger.genesis import genesis_block
 from consilium.ledger.receipt import verify_receipt
@@ -41,109 +32,34 @@ from consilium.ledger.state import MemoryState
 from consilium.node.consensus.executor import Executor
 from consilium.node.stores.backup import (
     check_stores,
-    restore,
 )
-from consilium.node.stores.backup_format import Summary
 from consilium.node.stores.disk import CHAIN_FOLDER
 from consilium.storage.chain import ChainStore, create_chain
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster import erasure_needles as needles
+from tests.cluster.erasure_fixtures import (
+    AWAY,
+    LARGE,
+    READER,
+    SMALL,
+    back_up,
+    code_of,
+    holds,
+    never_served_until_gone,
+    record,
+    restored,
+    settle,
+    until,
+)
 from tests.cluster.erasure_needles import Needles
 
 pytestmark = pytest.mark.cluster
 
-TIMEOUT_S = 120.0
 TEST_TIMEOUT_S = 600
-POLL_S = 0.5
-SMALL, LARGE = 2_000, 2_500_000
 HOLDERS = (0, 1, 2)
 """The custodian, the author, and a custodian of the sensitive classes, who will be away."""
-AWAY, READER = 2, 3
-
-
-@dataclass
-class Chart:
-    """A patient's records, with all that there is to look for."""
-
-    patient: Wallet
-    imported: Imported
-    payloads: list[bytes]
-    digests: list[bytes]
-    envelopes: list[bytes]
-    needles: Needles
-    secrets: Needles
-
-
-async def until(check: Callable[[], Awaitable[object]]) -> None:
-    """Ask again until it holds: other processes can only be asked."""
-    async with asyncio.timeout(TIMEOUT_S):
-        while not await check():  # noqa: ASYNC110
-            await asyncio.sleep(POLL_S)
-
-
-def canary(label: str, size: int) -> bytes:
-    return (f"CANARY {label} " + os.urandom(16).hex() + " ").encode() * (size // 48)
-
-
-async def record(cluster: LocalCluster, label: str, classes: Sequence[tuple[int, int]]) -> Chart:
-    """A patient at institution 0, with records by institution 1: (size, class) each."""
-    custodian, author = cluster.session(0), cluster.session(1)
-    patient = Wallet.create("patient")
-    await recording.enrol(custodian, "patient", patient)
-    owner = cluster.session(0, patient)
-    others = {cluster.institution(one).identity: cluster.clients[one] for one in (1, AWAY)}
-    patient = await recording.open_compartments(
-        owner, patient, custodian.identity, lambda kept: None, others=others
-    )
-    payloads = [canary(f"{label} {number}", size) for number, (size, _) in enumerate(classes)]
-    imported = await recording.import_records(
-        author,
-        patient.identity,
-        [
-            Payload(raw, HeaderFields("Binary", str(number), "x"), (code,))
-            for number, (raw, (_, code)) in enumerate(zip(payloads, classes, strict=True))
-        ],
-        class_map=await recording.class_map_from(owner, patient),
-    )
-    await settle(cluster)
-    chart = Chart(patient, imported, payloads, [], [], Needles({}), Needles({}))
-    for number, identifier in enumerate(imported.records):
-        known = await author.state(records.RECORDS, identifier)
-        assert known is not None
-        envelope = await cluster.clients[1].get_envelope(known.envelope)
-        context = Context(author.chain_id, identifier, known.compartment, known.epoch, known.author)
-        name = f"{label}/{number}"
-        key = needles.data_key_of(envelope, context, author.wallet)
-        chart.digests.append(known.envelope)
-        chart.envelopes.append(envelope)
-        chart.needles = chart.needles.joined(needles.of_envelope(name, envelope, context, author.wallet))
-        chart.secrets = chart.secrets.joined(needles.of_secrets(name, payloads[number], key))
-    return chart
-
-
-async def settle(cluster: LocalCluster) -> None:
-    """Let every node's certified state have what was committed so far."""
-    await cluster.commit(1)
-    last = await cluster.commit(1)
-    await cluster.wait_height(last.height)
-
-
-async def holds(cluster: LocalCluster, node: int, digest: bytes) -> bool:
-    try:
-        await cluster.clients[node].get_envelope(digest)
-    except Refused:
-        return False
-    return True
-
-
-async def code_of(call: Awaitable[object]) -> str:
-    try:
-        await call
-    except Refused as refusal:
-        return refusal.code
-    return "ok"
 
 
 async def clean(cluster: LocalCluster, node: int, sought: Needles) -> bool:
@@ -153,17 +69,6 @@ async def clean(cluster: LocalCluster, node: int, sought: Needles) -> bool:
 async def there(cluster: LocalCluster, node: int, sought: Needles, names: set[str]) -> bool:
     """Exactly these are there. Asked again, since a store that runs may replace a file while it is looked at."""
     return set(await asyncio.to_thread(sought.found, cluster.nodes[node].path)) == names
-
-
-async def never_served_until_gone(cluster: LocalCluster, node: int, digests: Sequence[bytes]) -> None:
-    """From its first answer on, a node that came back gives none of them; in the end it says that they are gone."""
-    waiting = list(digests)
-    async with asyncio.timeout(TIMEOUT_S):
-        while waiting:
-            code = await code_of(cluster.clients[node].get_envelope(waiting[0]))
-            assert code in ("vault.behind", "vault.deleted", "rpc.timeout", "rpc.unreachable"), code
-            if code == "vault.deleted":
-                waiting.pop(0)
 
 
 def replay(cluster: LocalCluster, node: int) -> int:
@@ -184,23 +89,6 @@ def replay(cluster: LocalCluster, node: int) -> int:
     assert again.store.tip == kept.tip
     level.close()
     return kept.tip.height
-
-
-async def back_up(cluster: LocalCluster, node: int, to: Path) -> Path:
-    """A running node's backup, as `consilium node backup` fetches it."""
-    to.parent.mkdir(exist_ok=True)
-    with to.open("wb") as file:
-        async for piece in download(cluster.nodes[node].url(), "/backup", cluster.nodes[node].token()):
-            file.write(piece)
-    return to
-
-
-def restored(cluster: LocalCluster, node: int, backup: Path) -> Summary:
-    """Put a backup in place of a stopped node's data."""
-    config = cluster.nodes[node].config()
-    shutil.rmtree(config.data_dir)
-    with backup.open("rb") as file:
-        return restore(config, file)
 
 
 async def prove(session: Session, erasure: bytes, cluster: LocalCluster) -> Certified:

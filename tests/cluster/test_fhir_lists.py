@@ -15,7 +15,7 @@ from consilium.gateway.bulk.match.network_match import CARD_SYSTEM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import Endpoint, endpoint_of
-from tests.cluster.test_fhir_endpoint import CLINIC, Ward
+from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

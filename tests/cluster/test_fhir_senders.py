@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import json
-
 import pytest
 from fhirpy import AsyncFHIRClient
 from fhirpy.base.exceptions import OperationOutcome, ResourceNotFound
@@ -13,33 +10,16 @@ from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.gateway.subscriptions import requests, topics
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.endpoint import Endpoint, endpoint_of
-from tests.cluster.test_fhir_endpoint import CLINIC, DAY_MS, HOSPITAL, Ward
-from tests.cluster.test_fhir_writing import anchored, send
+from tests.cluster.endpoint import endpoint_of
+from tests.cluster.fhir_endpoint_fixtures import CLINIC, DAY_MS, HOSPITAL, Ward
+from tests.cluster.fhir_senders_fixtures import export
+from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.unit.gateway.subscriptions.desk import hook
 from tests.unit.gateway.writes.desk import MRN, person, pulse
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 FATES = ("deleted", "moved", "restricted", "retracted")
-
-
-async def export(endpoint: Endpoint, query: str) -> tuple[dict, set[str]]:
-    """Return the manifest of the ward's export, and the references in its `deleted` files."""
-    headers = {"Authorization": f"Bearer {endpoint.token}", "Prefer": "respond-async"}
-    async with endpoint.http.get(f"{endpoint.url}/Group/ward/$export?{query}", headers=headers) as answer:
-        status = answer.headers["Content-Location"]
-    manifest, deleted = None, set()
-    async with asyncio.timeout(60):
-        while manifest is None:
-            async with endpoint.http.get(status, headers=headers) as answer:
-                assert answer.status in (200, 202), await answer.text()
-                manifest = await answer.json() if answer.status == 200 else await asyncio.sleep(0.05)
-    for file in manifest["deleted"]:
-        async with endpoint.http.get(file["url"], headers=headers) as answer:
-            bundles = map(json.loads, (await answer.text()).splitlines())
-            deleted |= {one["request"]["url"] for bundle in bundles for one in bundle["entry"]}
-    return manifest, deleted
 
 
 async def writes_with_its_own_ids(client: AsyncFHIRClient) -> None:

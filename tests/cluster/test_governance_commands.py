@@ -3,26 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from pathlib import Path
-from typing import Any
 
 import pytest
-from typer.testing import CliRunner
 
-from consilium.cli.main import app
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.governance_commands_fixtures import run
 
 pytestmark = pytest.mark.cluster
 
 WAIT_S = 30.0
 POLL_S = 0.05
-
-
-async def run(*arguments: str, status: int = 0) -> Any:
-    done = await asyncio.to_thread(CliRunner().invoke, app, [*arguments, "--json"])
-    assert done.exit_code == status, done.output
-    return json.loads(done.stdout)
 
 
 async def test_an_institution_is_admitted_and_suspended(tmp_path: Path) -> None:

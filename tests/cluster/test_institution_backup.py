@@ -11,9 +11,15 @@ from consilium.client.operations.records import erasure
 from consilium.contracts.kernel.classes import GENERAL, HIV
 from consilium.database import open_database
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.test_backup import consilium
-from tests.cluster.test_erasure import LARGE, SMALL, holds, never_served_until_gone, record, until
-from tests.cluster.test_erasure_buckets import BUCKET, KEY, SECRET, Store, endpoint  # noqa: F401 (a fixture)
+from tests.cluster.backup_fixtures import consilium
+from tests.cluster.erasure_buckets_fixtures import (
+    BUCKET,
+    KEY,
+    SECRET,
+    Store,
+    endpoint,  # noqa: F401 (a fixture)
+)
+from tests.cluster.erasure_fixtures import LARGE, SMALL, holds, never_served_until_gone, record, until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 

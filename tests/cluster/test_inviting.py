@@ -13,7 +13,7 @@ from consilium.cli.doctor import host_checks
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.founded_network import wait_visible
-from tests.cluster.test_governance_commands import run
+from tests.cluster.governance_commands_fixtures import run
 
 pytestmark = pytest.mark.cluster
 

@@ -28,8 +28,8 @@ from consilium.node.membership.keys.new_epochs import EpochDealer
 from consilium.node.membership.keys.renewal_store import NewKeys
 from consilium.runtime.clock import wall_ms
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.test_resharing import wait_repaired
-from tests.cluster.test_runbook import NAMES, SET_UP_BACKUPS, Operator, backup_status, blocks
+from tests.cluster.resharing_fixtures import wait_repaired
+from tests.cluster.runbook_fixtures import NAMES, SET_UP_BACKUPS, Operator, backup_status, blocks
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 

@@ -11,15 +11,15 @@ from consilium import sdk
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc import RpcClient
 from consilium.client.wallet import Wallet
+from tests.cluster.deployed_network_fixtures import NAMES, chart, import_chart, permit
 from tests.cluster.founded_network import command, founded, session_at, wait_visible
-from tests.cluster.test_deployed_network import NAMES, chart, import_chart, permit
-from tests.cluster.test_quorum_recovery import Operators, attempt, gauge
-from tests.cluster.test_runbook import blocks
+from tests.cluster.leaving_fixtures import FINISH, LEAVE, REMOVE
+from tests.cluster.quorum_recovery_fixtures import Operators, attempt, gauge
+from tests.cluster.runbook_fixtures import blocks
 from tests.cluster.workload import HEADER
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-LEAVE, REMOVE, FINISH = "Leave the network", "Remove a member", "Finish a repair"
 STAYING = NAMES[1:]
 
 

@@ -16,18 +16,11 @@ from consilium.contracts.kernel.classes import GENERAL, SUBSTANCE_USE
 from consilium.ledger.errors import Refused
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
+from tests.cluster.own_records_fixtures import PASSPHRASE, committed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-PASSPHRASE = "a sentence of several words"
 RAW = [b'{"resourceType": "AllergyIntolerance"}', b'{"resourceType": "Condition"}']
-
-
-async def committed(cluster: LocalCluster, count: int) -> None:
-    """Until the hospital's node owes the ledger so many readings."""
-    async with asyncio.timeout(60):
-        while (await cluster.clients[0].status())["own_readings"].get("uncommitted") != count:  # noqa: ASYNC110
-            await asyncio.sleep(0.2)
 
 
 async def test_the_curious_colleague_is_seen_by_the_patient(tmp_path: Path) -> None:

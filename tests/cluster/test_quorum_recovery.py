@@ -6,16 +6,12 @@ import os
 import re
 import shutil
 import sys
-from pathlib import Path
 
-import aiohttp
 import pytest
 from typer.testing import CliRunner
 
-from consilium.cli.context.nodes import target
 from consilium.cli.main import app
 from consilium.contracts.people.identity import IDENTITIES
-from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
 from consilium.node.membership.genesis import ceremony
 from consilium.node.stores.disk import request_staging
@@ -23,17 +19,25 @@ from consilium.testkit.cluster import processes
 from consilium.testkit.local_cluster import LocalCluster
 from scripts import _portal
 from tests.architecture.rules import PROJECT
+from tests.cluster.deployed_network_fixtures import NAMES, import_chart, permit
 from tests.cluster.founded_network import WITHIN_S, command, founded, session_at, wait_healthy
 from tests.cluster.newcomers import until_base
-from tests.cluster.test_deployed_network import NAMES, import_chart, permit
-from tests.cluster.test_runbook import SET_UP_BACKUPS, as_shown, blocks
-from tests.cluster.test_snapshots import SETTINGS, held
-from tests.cluster.test_upgrade import forget_later_sections, node_of
+from tests.cluster.quorum_recovery_fixtures import (
+    CONFIRM,
+    DIVERGED,
+    RECOVER,
+    Operators,
+    attempt,
+    gauge,
+    wait_status,
+)
+from tests.cluster.runbook_fixtures import SET_UP_BACKUPS, as_shown, blocks
+from tests.cluster.snapshots_fixtures import SETTINGS, held
+from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
 from tests.copying import released
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-RECOVER, CONFIRM, DIVERGED = "Recover the network", "Confirm a recovery", "A node that missed a recovery"
 
 VERIFIER = """
 import pathlib, sys
@@ -45,84 +49,10 @@ for one in sys.argv[3:]:
 """
 
 
-class Operators:
-    """Types the runbook's lines in the folder above each institution's node."""
-
-    def __init__(self, network):
-        self.network = network
-
-    async def type(self, name, line):
-        if line == "systemctl start consilium":
-            self.network.start(name)
-        elif line == "systemctl stop consilium":
-            if name in self.network.running:
-                self.network.kill(name)
-        else:
-            process = await asyncio.create_subprocess_shell(
-                line,
-                cwd=self.network.folders[name].parent,
-                env={
-                    **os.environ,
-                    "COLUMNS": "400",
-                    "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-                },
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=asyncio.subprocess.STDOUT,
-            )
-            output = (await process.communicate())[0].decode()
-            assert process.returncode in ((0, 1) if "doctor" in line else (0,)), f"{name}: {line}\n{output}"
-            return output
-        return ""
-
-    async def follow(self, name, section, block=0, suffix=""):
-        return "".join([await self.type(name, line + suffix) for line in blocks(section, "sh")[block]])
-
-    async def restore(self, names):
-        for name in names:
-            await self.type(name, "systemctl stop consilium")
-        for name in names:
-            shutil.rmtree(self.network.folders[name])
-        await asyncio.gather(*(self.follow(name, RECOVER) for name in names))
-
-    async def until(self, name, condition):
-        return await wait_status(self.network.folders[name], condition)
-
-
-async def wait_status(folder, condition):
-    """Return a node's status once it satisfies a condition. The node may restart in the meantime."""
-    async with asyncio.timeout(WITHIN_S):
-        while True:
-            try:
-                status = await target(str(folder)).status()
-                if condition(status):
-                    return status
-            except Refused as refusal:
-                if not refusal.code.startswith("rpc."):
-                    raise
-            await asyncio.sleep(0.1)
-
-
 @pytest.fixture
 def network(tmp_path_factory):
     with founded(tmp_path_factory, NAMES, NAMES[-1:]) as founded_network:
         yield founded_network
-
-
-async def attempt(*words):
-    """Run a command that may fail, and return its output."""
-    done = await asyncio.to_thread(CliRunner().invoke, app, [*map(str, words), "--json"])
-    return done.output
-
-
-async def gauge(folder, name):
-    node = target(str(folder))
-    async with aiohttp.request(
-        "GET", f"{node.url}/metrics", headers={"Authorization": f"Bearer {node.token}"}
-    ) as reply:
-        return next(
-            float(line.split()[1]) for line in (await reply.text()).splitlines() if line.startswith(name)
-        )
 
 
 async def test_two_and_then_three_institutions_restore_backups_and_continue(network, tmp_path):

@@ -15,7 +15,7 @@ from consilium.ledger.receipt import verify_receipt
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of
-from tests.unit.ingest.queue.test_pipeline import patient, pulse
+from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 
 POLL = Retry(first_s=0.05, within_s=90.0)
 

@@ -21,8 +21,8 @@ from consilium.ledger.errors import Refused
 from consilium.node.stores.disk import SHARES_FOLDER, VAULT_FOLDER, replace_lost_stores
 from consilium.runtime.retry import Retry
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.backup_fixtures import consilium
 from tests.cluster.desk import Desk
-from tests.cluster.test_backup import consilium
 
 pytestmark = pytest.mark.cluster
 

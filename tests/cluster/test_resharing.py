@@ -9,7 +9,6 @@ from contextlib import closing
 import pytest
 
 from consilium import sdk
-from consilium.cli.node.repair import outstanding
 from consilium.client.crypto.envelope import HeaderFields, envelope_digest
 from consilium.client.operations.records.records import Payload
 from consilium.client.rpc.results import Released
@@ -20,7 +19,6 @@ from consilium.contracts.records import records, sharings
 from consilium.node.custody.custodian import Custodian
 from consilium.node.custody.receipt_custodian import ReceiptCustodian
 from consilium.runtime.clock import wall_ms
-from consilium.runtime.retry import Retry
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
 from consilium.storage.releases import ReleaseJournal
@@ -28,19 +26,10 @@ from consilium.storage.shares import ShareVault
 from consilium.storage.vault.disk import Vault
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.founded_network import command
+from tests.cluster.resharing_fixtures import PASSPHRASE, PATIENT, wait_repaired
 from tests.web.conftest import client, node_program, run_node, web_packages  # noqa: F401
 
 pytestmark = pytest.mark.cluster
-
-PASSPHRASE = "a sentence of several words"
-PATIENT = Retry(first_s=0.25, within_s=120)
-
-
-async def wait_repaired(cluster: LocalCluster) -> None:
-    await cluster.wait_level()
-    height, attempts = await cluster.height(0), PATIENT.schedule()
-    while any(left := [outstanding(await node.status(), height) for node in cluster.clients]):
-        assert await attempts.pause(), (left, [cluster.log(index) for index in range(4)])
 
 
 async def lose_disk(cluster: LocalCluster, index: int) -> None:

@@ -17,12 +17,12 @@ from consilium.client.wallet import Wallet
 from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database import open_database
+from tests.cluster.backup_fixtures import consilium
+from tests.cluster.deployed_network_fixtures import NAMES, PULSE, chart, permit
 from tests.cluster.endpoint import endpoint_at
+from tests.cluster.fhir_writing_fixtures import anchored, send
 from tests.cluster.founded_network import command, founded, run, session_at, wait_healthy
-from tests.cluster.test_backup import consilium
-from tests.cluster.test_deployed_network import NAMES, PULSE, chart, permit
-from tests.cluster.test_fhir_writing import anchored, send
-from tests.cluster.test_subscriptions import subscribed
+from tests.cluster.subscriptions_fixtures import subscribed
 from tests.cluster.walkthroughs import Walker
 from tests.unit.gateway.subscriptions.desk import hook
 

@@ -19,7 +19,7 @@ from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.cluster.processes import LOG_FILE, PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.server_room import CLOCK_FILE, HELD_FILE
-from tests.cluster.test_upgrade import forget_later_sections, node_of
+from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
 from tests.copying import released
 
 PROCESS = Path(__file__).parent / "server_room.py"

@@ -12,7 +12,7 @@ from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from consilium import sdk
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.endpoint import endpoint_of, gateway_command
-from tests.cluster.test_fhir_endpoint import CLINIC, Ward
+from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
 from tests.unit.gateway.smart.hospital import BACK, Provider, back, serving
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -35,27 +35,16 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.pruning import lowest_writes, prune_writes
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.newcomers import until_base
+from tests.cluster.snapshots_fixtures import SETTINGS, WAIT_S, held
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
-SETTINGS: dict[str, dict[str, Any]] = {"storage": {"snapshot_every_s": 1}, "log": {"level": "info"}}
-WAIT_S = 180.0
 POLL_S = 0.05
 
 
 async def commits(cluster: LocalCluster, count: int) -> list[bytes]:
     """Ids of transactions that were committed, one after the other."""
     return [(await cluster.commit(number % 4, WAIT_S)).id for number in range(count)]
-
-
-async def held(cluster: LocalCluster, above: int) -> None:
-    """Wait until the founders offer a snapshot of a later height; blocks are made meanwhile."""
-    async with asyncio.timeout(WAIT_S):
-        while max((await cluster.clients[0].status())["sync"]["snapshots"], default=0) <= above:
-            await cluster.commit(0, WAIT_S)
-    # The one before is offered until the next header certifies this one.
-    done = await cluster.commit(0, WAIT_S)
-    await cluster.wait_height(done.height, range(4), WAIT_S)
 
 
 async def code(call: Any) -> str:

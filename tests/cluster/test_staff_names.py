@@ -10,7 +10,7 @@ from consilium import sdk
 from consilium.client.wallet import load
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
-from tests.cluster.test_whose_commands import chart
+from tests.cluster.whose_commands_fixtures import chart
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 

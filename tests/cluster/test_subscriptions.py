@@ -14,27 +14,14 @@ from consilium import sdk
 from consilium.cli.gateway.database import database_of
 from consilium.client.rpc import Cursor
 from consilium.contracts.kernel.classes import GENERAL
-from consilium.gateway.subscriptions import requests, topics
 from consilium.gateway.subscriptions.store import Store
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.endpoint import Endpoint, endpoint_of
-from tests.cluster.test_fhir_endpoint import CLINIC, Ward
+from tests.cluster.endpoint import endpoint_of
+from tests.cluster.fhir_endpoint_fixtures import CLINIC, Ward
+from tests.cluster.subscriptions_fixtures import subscribed
 from tests.unit.gateway.subscriptions.desk import Hook, hook
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
-
-
-async def subscribed(endpoint: Endpoint, address: str) -> str:
-    """Subscribe to every chart that the practitioner may read, and wait until the hook was shaken hands with."""
-    resource = requests.written(
-        requests.Asked(topics.RECORD.url, address, requests.FULL), "x", "requested", ""
-    )
-    headers = {"Authorization": f"Bearer {endpoint.token}", "Content-Type": "application/fhir+json"}
-    async with endpoint.http.post(
-        f"{endpoint.url}/Subscription", data=json.dumps(resource), headers=headers
-    ) as answer:
-        assert answer.status == 201, await answer.text()
-        return str((await answer.json())["id"])
 
 
 async def record(ward: Ward, code: str) -> int:

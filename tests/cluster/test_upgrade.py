@@ -6,9 +6,6 @@ stops voting in time, and comes back; two others join, by a snapshot and by all 
 
 from __future__ import annotations
 
-import compileall
-import re
-import sys
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from pathlib import Path
@@ -17,7 +14,6 @@ import pytest
 
 from consilium.applications.recovery.contract import VetoRecovery
 from consilium.client.operations.network import rules
-from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.network.rules import SHARED, Rules
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
@@ -29,6 +25,7 @@ from consilium.testkit.cluster.processes import LOG_FILE
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.load import Load
 from tests.cluster.newcomers import until_base
+from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
 from tests.copying import PROJECT, program_with, released
 
 NAME = "remedy"
@@ -40,31 +37,6 @@ PAUSE_S = 0.3
 """Between two transactions at a node: the load lasts for minutes, and leaves the cores to nodes that start."""
 
 pytestmark = pytest.mark.timeout(600)
-
-
-def node_of(source: Path) -> tuple[str, ...]:
-    """Runs a node on the program that lies there, which is compiled once for all nodes."""
-    for package in (source / "consilium").iterdir():
-        if package.is_dir():
-            compileall.compile_dir(package.resolve(), quiet=2)
-    program = (
-        f"import sys; sys.path.insert(0, {str(source)!r}); from consilium.node.cli.main import run; run()"
-    )
-    return (sys.executable, "-P", "-c", program, "node", "start")
-
-
-FIRST_SECTIONS = frozenset(
-    ("node", "p2p", "rpc", "consensus", "storage", "sync", "s3", "mempool", "custodian", "log")
-)
-"""As that release lists them."""
-
-
-def forget_later_sections(node: NodeFolder) -> None:
-    """Leave a configuration as the first release wrote it: it refuses sections that it does not know."""
-    path = node.path / CONFIG_FILE
-    sections = re.split(r"(?m)^(?=\[)", path.read_text(encoding="utf-8"))
-    kept = [one for one in sections if not one.startswith("[") or one[1:].split("]")[0] in FIRST_SECTIONS]
-    path.write_text(re.sub(r"(?m)^repair(_delay_ms)? =.*\n", "", "".join(kept)), encoding="utf-8")
 
 
 async def outcome(cluster: LocalCluster, index: int) -> str:

@@ -23,9 +23,9 @@ from consilium.ledger.errors import Refused
 from consilium.ledger.validators import PRIMARY_HEIGHTS
 from consilium.node.consensus.censorship import UNDECIDED_HEIGHTS_MAX
 from consilium.testkit.local_cluster import LocalCluster
+from tests.cluster.byzantine_fixtures import key_of, lies, sides, with_liar
 from tests.cluster.chains import common_chain
 from tests.cluster.load import Load, until
-from tests.cluster.test_byzantine import key_of, lies, sides, with_liar
 
 TURN_LEFT = PRIMARY_HEIGHTS - UNDECIDED_HEIGHTS_MAX
 """A turn must be this young for the rule to end it before the calendar does."""

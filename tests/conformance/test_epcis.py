@@ -3,7 +3,7 @@
 import json
 
 from consilium.applications.supply.formats import epcis_writer
-from consilium.applications.supply.tests.test_export import every_manual_event, rewritten, valid_files
+from consilium.applications.supply.tests.export_fixtures import every_manual_event, rewritten, valid_files
 from consilium.formats import strict
 from tests.conformance import tools
 

@@ -15,7 +15,7 @@ from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.smart import scopes
 from consilium.testkit.memory.network import later, staff
 from tests.conformance.gateway import TOKEN, flag
-from tests.unit.gateway.consent.test_routes import proposal
+from tests.unit.gateway.consent.routes_fixtures import proposal
 from tests.unit.gateway.subscriptions.desk import desk
 from tests.unit.gateway.writes.desk import entry, person
 

@@ -11,7 +11,7 @@ from consilium.gateway.core import partial_results
 from consilium.gateway.smart.clients import Client
 from tests.conformance.gateway import TOKEN, flag
 from tests.conformance.smart_gateway import fhir, smart_gateway
-from tests.conformance.test_smart_launch import authorize, exchange
+from tests.conformance.smart_launch_fixtures import authorize, exchange
 from tests.unit.gateway.smart.hospital import BACK
 
 pytestmark = pytest.mark.integration

@@ -10,7 +10,6 @@ import time
 from urllib.parse import quote_plus
 
 import pytest
-from authlib.oauth2.rfc7636 import create_s256_code_challenge
 from joserfc import jwt
 from joserfc.jwk import KeySet
 
@@ -20,13 +19,13 @@ from consilium.gateway.smart.clients import Client, digest_secret
 from consilium.gateway.smart.store import DAY_MS, Store
 from consilium.testkit.memory.network import later, staff
 from tests.conformance.smart_gateway import LABORATORY, SECRET, basic, fhir, resources, smart_gateway
-from tests.unit.gateway.smart.hospital import BACK, EC, back, proof, signed
+from tests.conformance.smart_launch_fixtures import authorize, exchange
+from tests.unit.gateway.smart.hospital import BACK, EC, proof, signed
 
 pytestmark = pytest.mark.integration
 
 KEYS = {"keys": [EC.as_dict(private=False)]}
 LAUNCH = "http://127.0.0.1/launch"
-VERIFIER = "v" * 64
 CREDENTIALS = {
     "public": lambda north: {"client_id": "public"},
     "symmetric": lambda north: {"authorization": basic("symmetric", SECRET)},
@@ -48,37 +47,6 @@ async def north(database, tmp_path):
             Client("ehr", "EHR", (BACK,), secret_digest=digest_secret(SECRET), starts=True, checks=True)
         )
         yield made
-
-
-async def authorize(north, client, scope, **more):
-    """Authorise by POST, choose the patient if the endpoint asks, and return the redirect's parameters."""
-    form = {
-        "response_type": "code",
-        "client_id": client,
-        "redirect_uri": BACK,
-        "scope": scope,
-        "state": "s",
-        "aud": north.fhir,
-        "code_challenge": create_s256_code_challenge(VERIFIER),
-        "code_challenge_method": "S256",
-        **more,
-    }
-    async with north.http.post(f"{north.url}/smart/authorize", data=form, allow_redirects=False) as response:
-        found = await north.follow(response.headers["Location"])
-    if hasattr(found, "page"):
-        choice = {"choice": re.search(r'name="choice" value="([^"]+)"', found.page)[1], "patient": "12"}
-        async with north.http.post(
-            f"{north.url}/smart/patient", data=choice, allow_redirects=False
-        ) as response:
-            found = back(response.headers["Location"])
-    assert (found.error, found.state) == (None, "s")
-    return found
-
-
-def exchange(north, found, **given):
-    return north.token(
-        grant_type="authorization_code", code=found.code, redirect_uri=BACK, code_verifier=VERIFIER, **given
-    )
 
 
 async def log_in(north, scope, client="public", **more):

@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from playwright.async_api import expect
 
-from tests.cluster.test_demo import home as home, run
+from tests.cluster.demo_fixtures import home as home, run
 from tests.portal.conftest import (
     QUIET,
     browser_program as browser_program,

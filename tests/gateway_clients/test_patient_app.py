@@ -13,7 +13,7 @@ from consilium.gateway.charts.whole_compartments import RECORDS_MIN
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
-from tests.gateway_clients.test_smart_app import site_of
+from tests.gateway_clients.smart_app_fixtures import site_of
 from tests.portal.conftest import (
     browser_program as browser_program,
     portal_is_built as portal_is_built,

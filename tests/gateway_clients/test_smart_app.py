@@ -2,44 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from aiohttp import web
 from playwright.async_api import expect
 
 from consilium.client.wallet.did_document import did_of_identity
 from tests.cluster.desk import Desk
 from tests.cluster.endpoint import endpoint_of
 from tests.gateway_clients.clinic import CLINIC, HOSPITAL, treated
+from tests.gateway_clients.smart_app_fixtures import site_of
 from tests.portal.browsers import Browsers
 from tests.portal.conftest import QUIET, browser_program as browser_program
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 LONG_MS = 60_000
-
-
-@asynccontextmanager
-async def site_of(packages: Path) -> AsyncIterator[str]:
-    """The app's own site, with SMART's client beside it."""
-    client = packages / "node_modules" / "fhirclient" / "build" / "fhir-client.js"
-    pages = {"app.html": packages / "app.html", "fhir-client.js": client}
-
-    async def page(request: web.Request) -> web.FileResponse:
-        return web.FileResponse(pages[request.match_info["name"]])
-
-    site = web.Application()
-    site.add_routes([web.get(f"/{{name:{'|'.join(pages)}}}", page)])
-    runner = web.AppRunner(site, access_log=None)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, "127.0.0.1", 0).start()
-        yield f"http://127.0.0.1:{runner.addresses[0][1]}"
-    finally:
-        await runner.cleanup()
 
 
 async def test_an_app_shows_a_chart_from_another_institution(

@@ -15,7 +15,7 @@ from consilium.client.wallet import Wallet
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from tests.cluster.desk import Desk
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.test_links_page import findings
+from tests.portal.links_page_fixtures import findings
 from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -16,8 +16,8 @@ from consilium import sdk
 from consilium.client.wallet import Wallet
 from consilium.gateway.smart.provider import LOGOUT
 from tests.portal.at_work import endpoint_with, log_in
-from tests.portal.test_ward import DAY_MS, chart, sign
 from tests.portal.visitor import Visitor
+from tests.portal.ward_fixtures import DAY_MS, chart, sign
 from tests.unit.gateway.smart.hospital import RSA, Provider, serving, signed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -16,14 +16,15 @@ from consilium.contracts.kernel.conditions import Condition
 from consilium.contracts.records.records import RECORDS
 from consilium.ledger.genesis import genesis_to_json
 from tests.cluster.desk import Desk
-from tests.cluster.test_export import CLINIC, INSURER, PASSPHRASE, SCAN, check_manifests, fill_chart, payload
-from tests.portal import test_portal_listener
-from tests.portal.test_records import saved
-from tests.unit.client.operations.charts.test_export_verification import continue_chain
+from tests.cluster.export_fixtures import CLINIC, INSURER, SCAN, check_manifests, fill_chart, payload
+from tests.cluster.own_records_fixtures import PASSPHRASE
+from tests.portal import portal_listener_fixtures
+from tests.portal.records_fixtures import saved
+from tests.unit.client.operations.charts.export_verification_fixtures import continue_chain
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600), pytest.mark.xdist_group("portal export")]
 
-network, cluster = test_portal_listener.network, test_portal_listener.cluster
+network, cluster = portal_listener_fixtures.network, portal_listener_fixtures.cluster
 
 
 def note(name, *classes, text=b"<img src=x>"):

@@ -17,6 +17,7 @@ from consilium.node.portal.pages import single_file
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.emergencies import admit, employ
 from tests.portal.at_work import endpoint_with, log_in
+from tests.portal.oversight_page_fixtures import drop
 from tests.portal.visitor import Visitor
 from tests.unit.client.witnessing.cases import cases
 
@@ -108,10 +109,3 @@ async def test_an_auditor_an_operator_and_somebody_with_a_receipt(visitor: Visit
             .get_by_text("The witness policy was not checked")
             .wait_for()
         )
-
-
-async def drop(visitor: Visitor, folder: Path, files: dict[str, bytes]) -> None:
-    """Onto the page of proofs."""
-    for name, raw in files.items():
-        (folder / name).write_bytes(raw)
-    await visitor.page.get_by_label("Drop files here").set_input_files([folder / name for name in files])

@@ -8,35 +8,13 @@ import pytest
 
 from consilium.client.rpc import RpcClient
 from consilium.client.rpc.encrypted_calls import open_answer, seal_call
-from consilium.config.editor import change_config
-from consilium.config.layout import CONFIG_FILE
 from consilium.contracts.records import records
 from consilium.ledger.errors import Refused
 from consilium.node.portal.access import token_digest
-from consilium.runtime.net.ports import reserve_port
-from consilium.testkit.shared_cluster import SharedCluster
-from tests.portal import test_links_page
+from tests.portal import links_page_fixtures
+from tests.portal.portal_listener_fixtures import cluster as cluster, network as network
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.xdist_group("portal listener")]
-
-
-@pytest.fixture(scope="module")
-def network(tmp_path_factory):
-    with reserve_port("127.0.0.1", 0) as port:
-
-        def configure(cluster):
-            change_config(cluster.nodes[0].path / CONFIG_FILE, {"rpc.portal_port": str(port)}, {})
-
-        with SharedCluster(
-            folder=tmp_path_factory.mktemp("listener") / "cluster", prepare=configure
-        ) as cluster:
-            yield cluster, f"http://localhost:{port}"
-
-
-@pytest.fixture
-def cluster(network):
-    with network[0].for_one_test() as running:
-        yield running
 
 
 def token_of(session):
@@ -83,7 +61,7 @@ async def test_the_listener_refuses_strangers_and_the_rpc_port_does_not(network,
 
 
 async def test_a_patient_and_a_guest_use_the_portal_through_the_listener(network, cluster, visitor):
-    await test_links_page.test_a_patient_shares_by_a_link(cluster, visitor)
+    await links_page_fixtures.share_by_link(cluster, visitor)
     assert visitor.page.url.startswith(network[1])
 
 

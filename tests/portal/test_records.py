@@ -11,13 +11,13 @@ from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.operations.records.erasure_certificate import verify_certificate
+from tests.portal.records_fixtures import SCRIPT, chart, saved
 from tests.portal.visitor import PATIENCE_MS, Visitor
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 FILM_BYTES = 5_000_000
 """More than a page reads without being asked."""
-SCRIPT = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 MENU = [
     "Home",
     "My records",
@@ -28,55 +28,6 @@ MENU = [
     "Messages",
     "Settings",
 ]
-LOINC = "http://loinc.org"
-
-
-def observation(code: str, day: str, value: float, unit: str) -> dict[str, Any]:
-    return {
-        "resourceType": "Observation",
-        "status": "final",
-        "code": {"coding": [{"system": LOINC, "code": code}]},
-        "subject": {"reference": "urn:uuid:00000000-0000-4000-8000-000000000001"},
-        "effectiveDateTime": day,
-        "valueQuantity": {"value": value, "unit": unit, "system": "http://unitsofmeasure.org", "code": unit},
-    }
-
-
-def chart() -> bytes:
-    """A small chart, with a script where names stand."""
-    patient = {"resourceType": "Patient", "name": [{"text": f"Ada {SCRIPT}"}]}
-    subject = {"reference": "urn:uuid:00000000-0000-4000-8000-000000000001"}
-    resources: list[dict[str, Any]] = [
-        patient,
-        observation("29463-7", "2024-03-01", 71.5, "kg"),
-        observation("29463-7", "2025-03-01", 154, "[lb_av]"),
-        {
-            "resourceType": "Immunization",
-            "status": "completed",
-            "vaccineCode": {"text": f"Influenza {SCRIPT}"},
-            "patient": subject,
-            "occurrenceDateTime": "2025-10-05",
-        },
-        {
-            "resourceType": "Condition",
-            "code": {
-                "coding": [{"system": "http://snomed.info/sct", "code": "35489007", "display": "Depression"}]
-            },
-            "subject": subject,
-            "onsetDateTime": "2023",
-        },
-    ]
-    entries = [
-        {"fullUrl": f"urn:uuid:00000000-0000-4000-8000-{number:012}", "resource": resource}
-        for number, resource in enumerate(resources, 1)
-    ]
-    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
-
-
-async def saved(visitor: Visitor, button: str) -> Path:
-    async with visitor.page.expect_download() as saving:
-        await visitor.page.get_by_role("button", name=button).click()
-    return await (await saving.value).path()
 
 
 async def test_a_patient_reads_saves_and_erases(consilium_cluster: Any, visitor: Visitor) -> None:

@@ -19,7 +19,7 @@ from consilium.client.wallet import Wallet
 from tests.cluster.endpoint import endpoint_of, gateway_command
 from tests.portal.at_work import NO_PASSWORD, lock, log_in
 from tests.portal.visitor import STOPPED_ENDPOINTS, Visitor
-from tests.unit.ingest.queue.test_pipeline import patient, pulse
+from tests.unit.ingest.queue.pipeline_fixtures import patient, pulse
 from tests.unit.ingest.readers.hl7v2.messages import message, result
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

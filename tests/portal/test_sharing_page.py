@@ -24,7 +24,7 @@ from consilium.contracts.registry import operation
 from consilium.formats.national_identifiers import official_number
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.cluster.emergencies import RECORDS, employ, until
-from tests.portal.test_records import saved
+from tests.portal.records_fixtures import saved
 from tests.portal.visitor import PASSPHRASE, Visitor
 
 LINES = 250

@@ -2,42 +2,21 @@
 
 from __future__ import annotations
 
-import json
 import re
 import time
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Page, expect
+from playwright.async_api import expect
 
 from consilium import sdk
 from consilium.client.wallet import Wallet
 from tests.portal.at_work import endpoint_with, lock, log_in
-from tests.portal.visitor import CHEAP, PASSPHRASE, Visitor
+from tests.portal.visitor import Visitor
+from tests.portal.ward_fixtures import DAY_MS, chart, sign
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
-
-DAY_MS = 86_400_000
-ALLERGY = {"resourceType": "AllergyIntolerance", "code": {"text": "Penicillin"}}
-
-
-def chart() -> bytes:
-    """Somebody with an allergy."""
-    resources: list[dict[str, Any]] = [{"resourceType": "Patient", "name": [{"text": "Ada Byron"}]}, ALLERGY]
-    urls = [f"urn:uuid:00000000-0000-4000-8000-00000000000{number}" for number in (1, 2)]
-    resources[1] = {**ALLERGY, "patient": {"reference": urls[0]}}
-    entries = [{"fullUrl": url, "resource": one} for url, one in zip(urls, resources, strict=True)]
-    return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
-
-
-async def sign(page: Page, wallet: Wallet, folder: Path) -> None:
-    """With the key that somebody's licence is bound to."""
-    file = folder / f"{wallet.label}.wallet"
-    file.write_bytes(wallet.sealed(PASSPHRASE, CHEAP))
-    await page.get_by_label("The wallet file").set_input_files(file)
-    await page.get_by_label("Its passphrase").fill(PASSPHRASE)
-    await page.get_by_role("button", name="Sign").click()
 
 
 async def test_two_break_the_glass_and_no_note_is_lost(

@@ -18,8 +18,7 @@ from consilium.ledger.genesis import genesis_to_json
 from consilium.testkit.memory.chain import some
 from tests.unit.contracts.samples import talks
 from tests.unit.node.services.relay.talking import HOUR_MS, Network, served, talking
-
-SEED = some("at home", 32)
+from tests.web.carrying_js_fixtures import SEED
 
 
 def sample() -> dict[str, Any]:

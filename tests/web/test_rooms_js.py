@@ -14,7 +14,7 @@ from consilium.ledger.crypto import SigningKey
 from consilium.ledger.genesis import genesis_to_json
 from tests.unit.contracts.samples import talks
 from tests.unit.node.services.relay.talking import DESK, HOME, Network, served, talking
-from tests.web.test_carrying_js import SEED
+from tests.web.carrying_js_fixtures import SEED
 
 TEXTS = ["an offer: čaj", "v=0\r\n" * 4_000]
 

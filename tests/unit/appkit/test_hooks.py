@@ -15,8 +15,8 @@ from consilium.applications.prescription import client
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.formats import typed_orders
 from consilium.applications.prescription.model import slip
-from consilium.applications.prescription.tests import test_commands as rx
-from consilium.applications.prescription.tests.test_client import WRITTEN, Town, given, town
+from consilium.applications.prescription.tests import commands_fixtures as rx
+from consilium.applications.prescription.tests.client_fixtures import WRITTEN, Town, given, town
 from consilium.applications.supply.cli import selling
 from consilium.applications.supply.model import pack_receipts
 from consilium.applications.supply.tests.traders import GTIN, Trade, code, trade

@@ -31,7 +31,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork, network
-from tests.unit.client.operations.charts.test_charts import IDS, Custody
+from tests.unit.client.operations.charts.charts_fixtures import IDS, Custody
 
 NODE = "http://127.0.0.1:1"
 """Nobody is asked there: `Target.connect` is replaced."""

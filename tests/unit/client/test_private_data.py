@@ -12,7 +12,7 @@ from consilium.client.private_data import LETTER_BYTES_MAX, fetch, leave
 from consilium.ledger.errors import Refused
 from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness
 from tests.unit.contracts.samples import slips
-from tests.unit.contracts.samples.test_samples import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
+from tests.unit.contracts.samples.samples_fixtures import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
 from tests.unit.node.services.private_data.post import PostNode
 
 

@@ -38,7 +38,6 @@ from consilium.consensus.recovery import (
     Notice,
     Recovery,
     SignedPlan,
-    approve,
     confirm,
     merge,
     verify_recovery,
@@ -57,24 +56,13 @@ from tests.unit.consensus.parts import (
     keys_of,
     prepared,
 )
-from tests.unit.consensus.test_replica_rules import CONFIG, NOW, H, received
+from tests.unit.consensus.recovery_fixtures import MEMBERS, PLAN, certificate, plan_of
+from tests.unit.consensus.replica_rules_fixtures import CONFIG, NOW, H, received
 
 VIEW = first_view(7)
-MEMBERS = ValidatorSet([Validator(key.public, bytes([index]) * 16) for index, key in enumerate(KEYS)])
 
 
-def plan_of(generation=7, height=H - 1, base_generation=0):
-    return RecoveryPlan(CHAIN, generation, height, CONTEXT.parent.hash, 1, base_generation, MEMBERS.hash)
-
-
-PLAN = plan_of()
 RECOVERED = dataclasses.replace(CONTEXT, generation=7, recoveries=(PLAN,))
-
-
-def certificate(witnesses=0, signers=3, confirming=()):
-    approvals = [approve(key, PLAN, witness=index < witnesses) for index, key in enumerate(KEYS[:signers])]
-    confirmations = [confirm(KEYS[index], bytes([index]) * 16, PLAN) for index in confirming]
-    return Recovery(PLAN, list(MEMBERS.validators), approvals, confirmations)
 
 
 def effects_of(replica, *inputs):

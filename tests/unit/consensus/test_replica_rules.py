@@ -13,7 +13,6 @@ from consilium.consensus.io import (
     Decide,
     Effect,
     HoldBatches,
-    MessageReceived,
     Now,
     PeerHeight,
     SendDecided,
@@ -24,15 +23,13 @@ from consilium.consensus.io import (
     VoteFloor,
     WorkPending,
 )
-from consilium.consensus.limits import CENSORED_HEIGHTS, CENSORED_MAX, ReplicaConfig
+from consilium.consensus.limits import CENSORED_HEIGHTS, CENSORED_MAX
 from consilium.consensus.messages import (
-    Message,
     ViewChange,
     sign_commit,
     sign_pre_prepare,
     sign_prepare,
     sign_view_change,
-    verify_message,
 )
 from consilium.consensus.promise import no_promise, promise_prepare
 from consilium.consensus.replica import Replica
@@ -48,20 +45,13 @@ from tests.unit.consensus.parts import (
     justification,
     prepared,
 )
-
-H = CONTEXT.height
-NOW = Now(1_000, TIME_MS + 10)
-CONFIG = ReplicaConfig()
+from tests.unit.consensus.replica_rules_fixtures import CONFIG, NOW, H as H, received
 
 
 def replica(who: int = 1) -> Replica:
     started = Replica(KEYS[who], CONTEXT, None, CONFIG)
     started.step(Started(), NOW)
     return started
-
-
-def received(message: Message) -> MessageReceived:
-    return MessageReceived(verify_message(message, CHAIN, VALIDATORS))
 
 
 def changes(effects: list[Effect]) -> list[int]:

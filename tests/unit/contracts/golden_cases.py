@@ -56,7 +56,7 @@ from tests.unit.contracts import (
     golden_key_cases,
     golden_writing_cases,
 )
-from tests.unit.contracts.records.test_records import _SHARED, beginning, sharing
+from tests.unit.contracts.records.records_fixtures import _SHARED, beginning, sharing
 
 _FIRST = Registry((*SHARED[1], *(plugins.versions(name)[-1] for name in plugins.names())))
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-from pathlib import Path
 from typing import Any
 
 import msgpack
@@ -17,21 +16,11 @@ from consilium.appkit import plugins
 from consilium.ledger.state import MemoryState
 from tests.tables import for_each
 from tests.unit.contracts import golden_cases, golden_writing_cases
+from tests.unit.contracts.golden_fixtures import FOLDER, PROJECT, file_of
 
-PROJECT = Path(__file__).resolve().parents[3]
-FOLDER = PROJECT / "tests" / "golden" / "contracts"
 AMENDED = [f"third/{name}" for name in golden_writing_cases.AMENDED]
 """What version 3 of the shared rules does otherwise than version 1, whose files never change."""
 OPERATIONS = sorted([*plugins.registry().operations, *AMENDED])
-
-
-def file_of(operation: str) -> Path:
-    """An application's golden files stand with it."""
-    name = operation.partition(".")[0]
-    folder = (
-        PROJECT / "src/consilium/applications" / name / "tests/golden" if name in plugins.names() else FOLDER
-    )
-    return folder / f"{operation}.json"
 
 
 def load(operation: str) -> list[dict[str, Any]]:

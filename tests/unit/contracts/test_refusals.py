@@ -27,8 +27,8 @@ from consilium.ledger.transaction import VALIDITY_MAX_MS, sign_transaction, veri
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care
-from tests.unit.contracts.people.test_representation import managed
-from tests.unit.contracts.records.test_records import beginning
+from tests.unit.contracts.people.representation_fixtures import managed
+from tests.unit.contracts.records.records_fixtures import beginning
 
 PLACE = w.compartment_of(PETRA)
 OTHER_CHAIN = Tag("test/another-network").digest(b"")

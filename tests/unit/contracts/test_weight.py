@@ -42,7 +42,7 @@ from consilium.ledger.weight import BATCH_WEIGHT_MAX, BLOCK_WEIGHT_MAX, TRANSACT
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, Actor, ContractHarness, some
 from tests.unit.contracts import care, golden_erasure_cases
-from tests.unit.contracts.test_fuzz import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
+from tests.unit.contracts.fuzz_fixtures import SEEDS, SLOW, crowded, draw, forget, lived, pool_of, signer_of
 
 pytestmark = pytest.mark.integration
 

@@ -6,7 +6,7 @@ from consilium.appkit import plugins
 from consilium.client.wallet import Wallet
 from consilium.database import open_database
 from tests.databases import institution_config
-from tests.unit.ingest.review.test_review_store import NORA, enrol
+from tests.unit.ingest.review.review_store_fixtures import NORA, enrol
 
 WORK_LISTS = {"database_identity", "database_retired_keys", "exports_discarded"}
 """The tables that have one row, or only rows that await deletion."""

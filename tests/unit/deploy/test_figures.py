@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.architecture.test_docs import _anchors as anchors_of
+from tests.architecture.docs_fixtures import _anchors as anchors_of
 from tests.deployed import DEPLOY, parse_command, program
 
 PROJECT = DEPLOY.parent

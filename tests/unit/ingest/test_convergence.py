@@ -16,7 +16,7 @@ from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ingest.validation.source_versions import SourceVersion
 from tests.unit.gateway.writes.desk import FHIR, desk_at
-from tests.unit.ingest.queue.test_pipeline import (
+from tests.unit.ingest.queue.pipeline_fixtures import (
     Ended,
     database_setting as database_setting,
     opened as opened,

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -12,29 +11,23 @@ import pytest
 from consilium.client import wallet as wallets
 from consilium.client.crypto.sharing import make_compartment
 from consilium.client.operations.network.history import records_of
-from consilium.client.rpc import Submission
 from consilium.client.wallet import KeptCompartment, Wallet
 from consilium.client.wallet.file import LOCAL_COST
 from consilium.ingest import intake
 from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.matching.patient_matching import OperatorChoice
-from consilium.ingest.validation.bundle import PatientKey, parse_bundle
+from consilium.ingest.validation.bundle import PatientKey
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import verify_transaction
 from consilium.runtime import files
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests.unit.ingest.intake_fixtures import Account, _checked, _cut_off, _intake
 from tests.unit.ingest.journals import journal_at
 
 KEY = PatientKey("ab" * 32)
 OTHER = PatientKey("cd" * 32)
-
-
-def _file(folder: Path, name: str, raw: bytes) -> Path:
-    path = folder / name
-    path.write_bytes(raw)
-    return path
 
 
 def test_a_patient_has_one_wallet(tmp_path: Path) -> None:
@@ -149,43 +142,10 @@ def test_an_own_wallet_is_opened_once_for_each_state_of_its_file(
 # --- taking in ------------------------------------------------------------------------------------------------------
 
 
-class Account:
-    """One wallet in memory."""
-
-    def __init__(self, wallet: Wallet) -> None:
-        self.wallet = wallet
-
-    def patient(self, key: PatientKey) -> Wallet:
-        return self.wallet
-
-    def known(self, key: PatientKey) -> bytes | None:
-        return self.wallet.identity
-
-    def save(self, key: PatientKey, wallet: Wallet) -> None:
-        self.wallet = wallet
-
-
 @pytest.fixture
 async def care() -> AsyncIterator[MemoryNetwork]:
     async with empty_network() as made:
         yield made
-
-
-def _intake(care: MemoryNetwork, folder: Path, wallet: Wallet | None = None, by: int = 0) -> intake.Intake:
-    rpc: Any = care.rpc
-    theirs = wallet or Wallet.create("Ada", "patient")
-    return intake.Intake(
-        rpc,
-        care.rpc.service.genesis,
-        care.harness.wallets[by],
-        Account(theirs),
-        journal_at(folder / f"journal-{by}"),
-        word=OperatorChoice(theirs.identity),
-    )
-
-
-def _checked(folder: Path, name: str, raw: bytes) -> intake.BundleFile:
-    return intake.BundleFile(_file(folder, name, raw), parse_bundle(raw), hashlib.sha256(raw).digest())
 
 
 async def test_records_are_classified_and_go_to_their_compartments(
@@ -284,36 +244,6 @@ async def test_a_run_that_never_heard_of_its_success_is_not_repeated(
             await take.take(file)
     with pytest.raises(Refused, match=r"records\.imported_before"):
         await take.require_new(file)
-
-
-class Held:
-    """A pool that says yes to the last transaction of an import and keeps it: its sender hears no more of it."""
-
-    def __init__(self, care: MemoryNetwork) -> None:
-        self.raw: list[bytes] = []
-        self._care = care
-
-    async def submit(self, transactions: Sequence[bytes]) -> list[Submission]:
-        (raw,) = transactions
-        signed = verify_transaction(raw, self._care.rpc.service.genesis.chain_id)
-        if signed.value.operations[0].name != "records.anchor":
-            return await self._care.rpc.service.submit(transactions)
-        self.raw.append(raw)
-        self._care.rpc.fail["wait"] = [Refused("rpc.timeout")]
-        return [Submission(signed.id, None, "")]
-
-
-async def _cut_off(
-    care: MemoryNetwork, take: intake.Intake, file: intake.BundleFile, monkeypatch: pytest.MonkeyPatch
-) -> bytes:
-    """Import a file up to a last transaction that is still on its way, and return that."""
-    held = Held(care)
-    with monkeypatch.context() as patched:
-        patched.setattr(care.rpc, "submit", held.submit)
-        with pytest.raises(Refused, match=r"rpc\.timeout"):
-            await take.take(file)
-    (raw,) = held.raw
-    return raw
 
 
 async def test_what_is_still_on_its_way_is_not_imported_twice(

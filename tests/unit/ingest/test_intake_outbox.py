@@ -9,7 +9,7 @@ from consilium.ledger.transaction import VALIDITY_MAX_MS
 from consilium.testkit.memory.network import code_of, empty_network
 from consilium.testkit.synthetic.patients import generate_bundle
 from tests.unit.client.faults import fail_over
-from tests.unit.ingest.test_intake import _checked, _cut_off, _intake
+from tests.unit.ingest.intake_fixtures import _checked, _cut_off, _intake
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.ingest.review.store import ReviewQueue
-from tests.unit.ingest.queue.test_pipeline import database_setting as database_setting, opened as opened
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import Sources, hl7, report
 
 pytestmark = [pytest.mark.integration, pytest.mark.parametrize("route", ["file", "mllp"])]

@@ -27,12 +27,12 @@ from consilium.ingest.revisions import RevisionResolver
 from consilium.ingest.validation.conditions import Condition
 from consilium.ingest.validation.source_versions import SourceVersion
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.queue.test_pipeline import (
+from tests.unit.ingest.queue.pipeline_fixtures import (
     Ended,
     database_setting as database_setting,
     opened as opened,
 )
-from tests.unit.ingest.queue.test_recorder import cut_off
+from tests.unit.ingest.queue.recorder_fixtures import cut_off
 from tests.unit.ingest.sources import NORA, Sources, allergies, export, observation, person, report
 
 pytestmark = pytest.mark.integration

@@ -13,7 +13,7 @@ from consilium.ledger import compiled, merkle, trie, trie_nodes
 from consilium.ledger.crypto import Tag
 from consilium.ledger.errors import InvariantBroken
 from tests.compiled_path import in_python, needs_compiled
-from tests.unit.ledger.test_trie import Nodes
+from tests.unit.ledger.trie_fixtures import Nodes
 
 TAG = Tag("consilium/test/1")
 

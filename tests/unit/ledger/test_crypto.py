@@ -14,6 +14,7 @@ from hypothesis import given, strategies as st
 from consilium.ledger import crypto
 from consilium.ledger.crypto import SigningKey, Tag
 from tests.architecture.rules import product_files
+from tests.unit.ledger.crypto_fixtures import SMALL_ORDER
 
 GROUP_ORDER = 2**252 + 27742317777372353535851937790883648493
 SEED = bytes(range(32))
@@ -90,16 +91,6 @@ def test_a_second_signature_cannot_be_made_of_a_first() -> None:
     signature = key.sign(DIGEST)
     larger = int.from_bytes(signature[32:], "little") + GROUP_ORDER
     assert not crypto.verify(key.public, DIGEST, signature[:32] + larger.to_bytes(32, "little"))
-
-
-SMALL_ORDER = [
-    "0100000000000000000000000000000000000000000000000000000000000000",
-    "ecffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff7f",
-    "0000000000000000000000000000000000000000000000000000000000000080",
-    "0000000000000000000000000000000000000000000000000000000000000000",
-    "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a",
-    "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05",
-]
 
 
 @pytest.mark.parametrize("key", SMALL_ORDER)

@@ -8,7 +8,7 @@ from hypothesis import given, settings, strategies as st
 from consilium.ledger import crypto
 from consilium.ledger.crypto import GROUP_ORDER, NEUTRAL_POINT
 from tests.unit.ledger import curve
-from tests.unit.ledger.test_crypto import SMALL_ORDER
+from tests.unit.ledger.crypto_fixtures import SMALL_ORDER
 
 SMALL = [bytes.fromhex(one) for one in SMALL_ORDER]
 OF_ORDER_EIGHT = curve.decode(SMALL[4]) or curve.NEUTRAL

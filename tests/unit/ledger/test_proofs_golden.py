@@ -19,6 +19,7 @@ from consilium.ledger import codec, merkle, trie, trie_proof
 from consilium.ledger.errors import Refused
 from consilium.ledger.merkle import InclusionProof, MountainRange
 from consilium.ledger.trie_proof import TrieProof
+from tests.unit.ledger.proofs_golden_fixtures import Nodes
 
 GOLDEN = Path(__file__).resolve().parents[2] / "golden" / "ledger"
 
@@ -95,18 +96,6 @@ def second_inclusion(leaf: bytes, raw: bytes, root: bytes) -> bool:
 
 
 # ---- the golden files
-
-
-class Nodes:
-    def __init__(self) -> None:
-        self.branches: dict[bytes, bytes | None] = {}
-        self.buckets: dict[bytes, bytes | None] = {}
-
-    def branch(self, key: bytes) -> bytes:
-        return self.branches[key] or b""
-
-    def bucket(self, key: bytes) -> bytes:
-        return self.buckets[key] or b""
 
 
 def make_state() -> list[dict[str, Any]]:

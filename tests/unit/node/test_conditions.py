@@ -7,13 +7,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
 from consilium.client.custody import institutions
 from consilium.client.operations.charts import access
 from consilium.client.operations.consent import consent as consenting
 from consilium.client.operations.records import records
-from consilium.client.operations.records.records import Imported, Payload
 from consilium.client.rpc import Released
 from consilium.client.rpc.proxy import ProxyClient
 from consilium.contracts.access import consent
@@ -22,8 +20,8 @@ from consilium.gateway.consent.fhir_import import Known
 from consilium.gateway.consent.intake import take_consent
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
+from tests.unit.node.conditions_fixtures import imported
 
-KINDS = ("Observation", "Condition", "Observation")
 FOREVER = consenting.FOREVER
 
 
@@ -32,14 +30,6 @@ async def care() -> AsyncIterator[MemoryNetwork]:
     async with empty_network() as made:
         await made.admit_petra()
         yield made
-
-
-async def imported(care: MemoryNetwork) -> Imported:
-    payloads = [
-        Payload(f"{kind} {place}".encode(), HeaderFields(kind, str(place), "text/plain", labels=("N",)))
-        for place, kind in enumerate(KINDS)
-    ]
-    return await records.import_records(care.north, care.petra.identity, payloads)
 
 
 def provision(care: MemoryNetwork, **changes: object) -> consent.Provision:

@@ -18,7 +18,7 @@ from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.chain import until
 from tests.s3_mock import Dialect, s3_mock
 from tests.unit.client.conftest import build
-from tests.unit.node.app.test_wiring import folder, started
+from tests.unit.node.app.wiring_fixtures import folder, started
 
 pytestmark = pytest.mark.integration
 

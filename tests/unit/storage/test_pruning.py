@@ -13,10 +13,8 @@ from consilium.storage import schema
 from consilium.storage.chain import Place
 from consilium.storage.kv import MemoryKV
 from consilium.storage.leveldb import LevelKV
-from tests.unit.storage.test_chain import Run, refusal
-
-STEP_MS = VALIDITY_MAX_MS // 4
-"""Five heights are within the window of repetition."""
+from tests.unit.storage.chain_fixtures import Run, refusal
+from tests.unit.storage.pruning_fixtures import STEP_MS
 
 
 @pytest.fixture(params=["memory", "leveldb"])

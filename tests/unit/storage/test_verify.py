@@ -13,7 +13,7 @@ from consilium.ledger.genesis import genesis_block
 from consilium.storage import schema
 from consilium.storage.kv import MemoryKV
 from consilium.storage.verify import check_chain, state_root
-from tests.unit.storage.test_chain import GENESIS, Run
+from tests.unit.storage.chain_fixtures import GENESIS, Run
 
 FIRST = genesis_block(GENESIS).header
 

@@ -113,7 +113,6 @@ class FhirRequester:
         """Whether the request carries the token of a gateway that has no logins."""
         return not self.client and isinstance(self.scopes, UnrestrictedScopes)
 
-
     @property
     def sender(self) -> bytes:
         """The owner (16 bytes) of client-assigned ids: the application, or else the practitioner."""

@@ -3,54 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from consilium.appkit import LazyStore
-from consilium.appkit.cli import idempotency, idempotency_table, start_time
-from consilium.appkit.cli.idempotency import Keep, Retyped
-from consilium.client.rpc import Committed
-from consilium.client.session import Session, new_id
-from consilium.contracts import registry
-from consilium.contracts.people import teams
-from consilium.database import StoreSchema
+from consilium.appkit.cli import idempotency, start_time
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import MemoryNetwork, code_of, network
+from consilium.testkit.memory.network import code_of, network
 from tests.databases import ENGINES
+from tests.unit.appkit.cli.idempotency_fixtures import COMMANDS as COMMANDS, Clerk, Storage
 
 
 def lost() -> Refused:
     return Refused("rpc.timeout", "nobody answered")
-
-
-SCHEMA = StoreSchema("clerk")
-idempotency_table.declare(SCHEMA)
-(COMMANDS,) = SCHEMA.tables
-
-
-class Storage:
-    """Holds the entries in a folder, or in a database if one is given."""
-
-    def __init__(self, folder, database=None):
-        self.folder, self.store = folder, database and LazyStore(database, __name__)
-
-    def retyped(self, when_told=lambda act: act()):
-        return Retyped(self.folder, when_told, self.store)
-
-    def entries(self):
-        if self.store is None:
-            return list(self.folder.iterdir())
-        return self.store.transact(lambda transaction: transaction.execute(COMMANDS.select()).all())
-
-    def make_old(self):
-        if self.store is None:
-            os.utime(*self.entries(), (0, 0))
-        else:
-            self.store.transact(lambda one: one.execute(COMMANDS.update().values(reported_s=0)), write=True)
 
 
 @pytest.fixture(params=["folder", *ENGINES])
@@ -64,30 +31,6 @@ def database_url(request):
 def storage(request, database_url, tmp_path):
     is_folder = request.node.callspec.params["database_url"] == "folder"
     return Storage(tmp_path / "sent", None if is_folder else request.getfixturevalue("database"))
-
-
-class Clerk:
-    """Forms a team, each time another one."""
-
-    def __init__(self, care: MemoryNetwork, storage) -> None:
-        self.care = care
-        self.session: Session = care.north
-        self.retyped = storage.retyped()
-        self.formed: list[bytes] = []
-
-    async def type(self, typed: str = "form a team", **options: bool) -> idempotency.Once:
-        beside = [f"number {len(self.formed)}"]
-        return await self.retyped.once(self.session, typed, self._form, beside, **options)
-
-    async def _form(self, keep: Keep) -> Committed:
-        team = new_id()
-        self.formed.append(team)
-        body = teams.FormTeam(team, "role")
-        return await self.session.submit([registry.operation("teams.form", body)], certified=True, keep=keep)
-
-    async def standing(self) -> int:
-        found = await self.session.states(teams.TEAMS, self.formed)
-        return sum(one is not None for one in found)
 
 
 @pytest.fixture(autouse=True)

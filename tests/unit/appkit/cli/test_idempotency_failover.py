@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consilium.testkit.memory.network import code_of, network
-from tests.unit.appkit.cli.test_idempotency import Clerk, Storage
+from tests.unit.appkit.cli.idempotency_fixtures import Clerk, Storage
 from tests.unit.client.faults import FAILOVER_CODES, fail_over
 
 

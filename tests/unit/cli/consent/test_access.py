@@ -19,7 +19,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork
-from tests.unit.client.operations.charts.test_disclosures import opened_without_a_quorum
+from tests.unit.client.operations.charts.disclosures_fixtures import opened_without_a_quorum
 
 
 def exported(tmp_path: Path, form: access.Format) -> tuple[Path, Accounting]:

@@ -18,7 +18,7 @@ from consilium.client.operations.consent.consent import FOREVER
 from consilium.contracts.access.consent import CONSENTS
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
-from tests.unit.node.test_conditions import imported
+from tests.unit.node.conditions_fixtures import imported
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from consilium.client.custody import institutions
 from consilium.config.loader import write_ports
 from consilium.ledger.errors import Refused
 from consilium.testkit.cluster.folder import open_cluster
-from tests.unit.client.rpc.test_failover import silent as frozen
+from tests.unit.client.rpc.failover_fixtures import silent as frozen
 from tests.unit.node.fake_node import FakeNode, served
 
 pytestmark = pytest.mark.integration

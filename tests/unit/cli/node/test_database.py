@@ -1,72 +1,29 @@
 """`consilium database`, and what `doctor` says about the database."""
 
-import json
 import shutil
 import sqlite3
 from contextlib import closing
 
 import pytest
 import sqlalchemy as sa
-from typer.testing import CliRunner
 
 from consilium.appkit import plugins
 from consilium.applications.claims.database.schema import SCHEMA as CLAIMS_SCHEMA
 from consilium.applications.claims.database.store import BOOK_FILE
-from consilium.applications.claims.tests.test_store import EARLIER_TABLES
+from consilium.applications.claims.tests.store_fixtures import EARLIER_TABLES
 from consilium.cli.doctor import database_checks
 from consilium.cli.doctor.examined import Examined
-from consilium.cli.main import app
 from consilium.config.backup_status import RESTORED_FILE
-from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
-from consilium.database import backends, checking, copying, legacy, open_database, suspensions
+from consilium.database import backends, checking, copying, legacy, suspensions
 from consilium.database.keys import PATIENT_KEYS
 from consilium.database.layout import DATA_FILE, KEYS_FILE
 from consilium.database.schema import CORE, IDENTITY, STORES
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.node.services.patient_index.directory import ENTRIES, SCHEMA, Directory
-from tests.unit.ingest.review.test_review_store import finding
-
-ADA = b"a" * 16
-
-
-def run(*arguments, status=0):
-    done = CliRunner().invoke(app, [*map(str, arguments), "--json"])
-    assert done.exit_code == status, done.output
-    return json.loads(done.stdout)
-
-
-def opened(folder):
-    config = node_config(folder)
-    return open_database(config, open_wallet(config))
-
-
-def diagnosed(folder):
-    try:
-        return [one.code for one in database_checks.database(Examined(folder))]
-    except Refused as refusal:
-        return [refusal.code]
-
-
-def new_node(folder, url=""):
-    run(
-        "node",
-        "init",
-        folder,
-        "--name",
-        "North",
-        "--address",
-        "127.0.0.1:7100",
-        "--rpc",
-        "127.0.0.1:7200",
-        "--generate-passphrase",
-    )
-    run("node", "set", folder, f"database.url={url}")
-    assert diagnosed(folder) == []
-    with opened(folder) as database:
-        Directory(database).register(ADA, b"locator", b"sealed", "patient", 1)
-    return folder
+from tests.unit.cli.node.database_fixtures import ADA, diagnosed, new_node, opened, run
+from tests.unit.ingest.review.review_store_fixtures import finding
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from consilium.config.institution_wallet import open_wallet
 from consilium.config.layout import node_config
 from consilium.database.terminology import SCHEMA, TABLES
 from consilium.formats.terminology import Code
-from tests.unit.cli.node.test_database import new_node, opened, run
+from tests.unit.cli.node.database_fixtures import new_node, opened, run
 
 OXYCODONE = [Code.parse("rxnorm|1049621")]
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
@@ -21,42 +19,10 @@ from consilium.client.rpc import (
 )
 from consilium.client.rpc.transport import rpc_url
 from consilium.ledger.errors import Refused
+from tests.unit.client.rpc.client_fixtures import ID, dead_url, foreign, replies
 from tests.unit.node.fake_node import GENESIS, TOKEN, FakeNode, event_at, served, transaction_id, until
 
 pytestmark = pytest.mark.integration
-
-ID = transaction_id(b"one")
-
-
-@asynccontextmanager
-async def foreign(answer: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> AsyncIterator[str]:
-    """A server that is no node."""
-    app = web.Application()
-    app.router.add_route("*", "/rpc", answer)
-    runner = web.AppRunner(app, shutdown_timeout=0.1)
-    await runner.setup()
-    site = web.TCPSite(runner, "127.0.0.1", 0)
-    await site.start()
-    try:
-        yield f"127.0.0.1:{runner.addresses[0][1]}"
-    finally:
-        await runner.cleanup()
-
-
-def replies(body: bytes, status: int = 200, content_type: str = "application/json") -> Any:
-    async def answer(_: web.Request) -> web.Response:
-        return web.Response(body=body, status=status, content_type=content_type)
-
-    return answer
-
-
-async def dead_url() -> str:
-    """An address where nobody listens."""
-    server = await asyncio.start_server(lambda *_: None, "127.0.0.1", 0)
-    port = server.sockets[0].getsockname()[1]
-    server.close()
-    await server.wait_closed()
-    return f"127.0.0.1:{port}"
 
 
 @pytest.mark.parametrize(

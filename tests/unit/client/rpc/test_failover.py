@@ -4,33 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing
 
 import pytest
 
 from consilium.client.rpc import RpcClient, client as client_rpc, failover, subscription
 from consilium.ledger.errors import Refused
 from tests.unit import names
-from tests.unit.client.rpc.test_client import ID, dead_url
+from tests.unit.client.rpc.client_fixtures import ID, dead_url
+from tests.unit.client.rpc.failover_fixtures import silent
 from tests.unit.node.fake_node import FakeNode, event_at, served
-
-
-@asynccontextmanager
-async def silent() -> AsyncIterator[tuple[str, list[bytes]]]:
-    """A server that accepts, reads and says nothing; and what it was sent."""
-    heard: list[bytes] = []
-
-    async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while raw := await reader.read(65_536):
-            heard.append(raw)
-        writer.close()
-
-    server = await asyncio.start_server(listen, "127.0.0.1", 0)
-    try:
-        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}", heard
-    finally:
-        server.close()
 
 
 @pytest.mark.integration

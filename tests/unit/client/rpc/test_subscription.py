@@ -12,7 +12,7 @@ from hypothesis import given, settings, strategies as st
 
 from consilium.client.rpc import NOW, Cursor, RpcClient, subscription
 from consilium.ledger.errors import Refused
-from tests.unit.client.rpc.test_client import dead_url, foreign, replies
+from tests.unit.client.rpc.client_fixtures import dead_url, foreign, replies
 from tests.unit.node.fake_node import FakeNode, event_at, served, until
 
 pytestmark = pytest.mark.integration

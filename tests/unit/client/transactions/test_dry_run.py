@@ -13,7 +13,7 @@ from consilium.contracts.registry import operation
 from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts.samples import slips
 from tests.unit.contracts.samples.nodes import WorldNode
-from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, claiming, issuing
+from tests.unit.contracts.samples.samples_fixtures import REGISTRY, SLIP, claiming, issuing
 
 
 async def tried(world: ContractHarness, who: Actor, *bodies: Any) -> dict[bytes, bytes | None]:

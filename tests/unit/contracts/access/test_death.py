@@ -6,7 +6,6 @@ import pytest
 
 from consilium.contracts.access import access, death, delegation, disclosures
 from consilium.contracts.access.facts import gather
-from consilium.contracts.kernel.classes import HIV
 from consilium.contracts.people import representation, vital_status
 from consilium.contracts.registry import SHARED, Registry
 from consilium.node.portal.access import Credentials, may_read_events
@@ -14,11 +13,10 @@ from consilium.node.services.notifications.events import recipients
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, Actor, ContractHarness
 from tests.unit.contracts import care, golden_erasure_cases
+from tests.unit.contracts.access.death_fixtures import EXECUTOR, GENERAL, HELPER, SENSITIVE, SISTER, basis
 from tests.unit.contracts.golden_cases import Recording
 from tests.unit.contracts.golden_death_cases import ATTEST, REMOVE, REVERSE, VETO
 
-GENERAL, SENSITIVE = w.compartment_of(PETRA), w.compartment_of(PETRA, HIV)
-SISTER, EXECUTOR, HELPER = w.actor("sister"), w.actor("executor"), w.actor("helper")
 READERS = {
     "consent": (DORA, "TREAT"),
     "delegated consent": (WEST, "TREAT"),
@@ -68,10 +66,6 @@ def attest_twice(world: ContractHarness, patient: Actor = PETRA) -> int:
 
 def die(world: ContractHarness, patient: Actor = PETRA) -> None:
     world.time_ms = attest_twice(world, patient)
-
-
-def basis(world: ContractHarness, who: Actor, purpose: str = "PATRQT", place: bytes = GENERAL) -> str:
-    return world.ask(who, compartments=[place], purpose=purpose).verdicts[0].basis
 
 
 def bases(world: ContractHarness) -> dict[str, str]:

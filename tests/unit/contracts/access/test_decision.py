@@ -30,7 +30,7 @@ from consilium.contracts.kernel.conditions import (
 from consilium.contracts.people import identity
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 from tests.unit.contracts.twin import TABLE, Emergency, Grant, Mandate, Rule, Treatment, Twin
 
 NOW = 1_000

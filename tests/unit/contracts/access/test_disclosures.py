@@ -39,7 +39,7 @@ from consilium.ledger.transaction import OPERATION_BODY_BYTES_MAX
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care, summarising
-from tests.unit.contracts.records.test_records import beginning
+from tests.unit.contracts.records.records_fixtures import beginning
 
 PLACE = w.compartment_of(PETRA)
 R0, R1 = w.record_id("r0"), w.record_id("r1")

@@ -12,7 +12,7 @@ from consilium.contracts.registry import SHARED, Registry
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, Actor, ContractHarness
 from tests.unit.contracts import care
-from tests.unit.contracts.access.test_death import GENERAL, SENSITIVE, SISTER, basis
+from tests.unit.contracts.access.death_fixtures import GENERAL, SENSITIVE, SISTER, basis
 
 
 @pytest.fixture

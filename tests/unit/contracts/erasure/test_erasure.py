@@ -26,10 +26,10 @@ from consilium.ledger.execution import ReceiptLeaf
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
 from tests.unit.contracts import care, summarising
+from tests.unit.contracts.erasure.erasure_fixtures import FIRST, erase
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id, holding
-from tests.unit.contracts.records.test_records import beginning
+from tests.unit.contracts.records.records_fixtures import beginning
 
-FIRST = w.anchoring("r", PETRA, bundle="r")
 SECOND = w.anchoring("s", PETRA, bundle="s")
 BOTH = w.anchoring("h", PETRA, bundle="h", classes=(HIV, VIOLENCE))
 PLACE = w.compartment_of(PETRA)
@@ -44,10 +44,6 @@ def world() -> ContractHarness:
     world.ok(SOUTH, BOTH)
     world.ok(PETRA, w.granting("c", SOUTH))
     return world
-
-
-def erase(world: ContractHarness, who: w.Actor, body: erasure_types.RequestErasure) -> ErasureVerdict:
-    return codec.decode(world.ok(who, body).results[0], ErasureVerdict, 1 << 14)
 
 
 def attest(world: ContractHarness, who: w.Actor, label: str = "e") -> Attested:

@@ -16,7 +16,7 @@ from consilium.ledger import codec
 from consilium.ledger.execution import RESULT_BYTES_MAX
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PAUL, PETRA, SOUTH, ContractHarness
-from tests.unit.contracts.erasure.test_erasure import FIRST, erase
+from tests.unit.contracts.erasure.erasure_fixtures import FIRST, erase
 from tests.unit.contracts.golden_erasure_cases import erasing, holding
 
 

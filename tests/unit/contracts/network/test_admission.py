@@ -5,7 +5,7 @@ from __future__ import annotations
 from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
 from consilium.testkit import contracts as w
-from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council
+from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, Council
 
 NEWCOMER = w.actor("a newcomer")
 

@@ -42,7 +42,7 @@ from consilium.testkit.contracts import NORTH, SOUTH, START_MS, actor
 from tests.copying import PROJECT, released
 from tests.unit.contracts.network import history as h
 from tests.unit.contracts.network.history import NOTES, History, Kept, noting
-from tests.unit.storage.test_staging import Source, fetch_blocks, fetch_leaves, fetch_state
+from tests.unit.storage.staging_fixtures import Source, fetch_blocks, fetch_leaves, fetch_state
 
 GOLDEN = PROJECT / "tests" / "golden" / "history.json"
 APPLICATIONS = plugins.in_every_version()

@@ -15,7 +15,7 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import golden_key_cases as k
 from tests.unit.contracts.golden_erasure_cases import erasing
-from tests.unit.contracts.network.test_governance import A, B, C, Council, keys_of
+from tests.unit.contracts.network.governance_fixtures import A, B, C, Council, keys_of
 
 GENERAL, SENSITIVE = w.compartment_of(PETRA), w.compartment_of(PETRA, 1)
 NEW = k.NEW

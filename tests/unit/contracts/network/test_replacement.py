@@ -11,7 +11,7 @@ from consilium.contracts.network import ballot, replacement
 from consilium.contracts.network.ballot import AddValidator, RemoveValidator, ReportEvidence
 from consilium.contracts.registry import SHARED
 from consilium.testkit import contracts as w
-from tests.unit.contracts.network.test_governance import SMALL_ORDER_KEYS, A, B, C, Council, D, keys_of
+from tests.unit.contracts.network.governance_fixtures import SMALL_ORDER_KEYS, A, B, C, Council, D, keys_of
 
 NEW, NEWER = w.actor("a new key"), w.actor("a newer key")
 

@@ -6,7 +6,6 @@ import pytest
 
 from consilium.appkit import plugins
 from consilium.contracts.kernel import settings
-from consilium.contracts.kernel.operation import Contract, OperationSpec, application_slot
 from consilium.contracts.kernel.settings import DEFAULTS
 from consilium.contracts.network import ballot, rules
 from consilium.contracts.network.rules import SHARED, Equipped, Rules, SwitchRules
@@ -19,25 +18,9 @@ from consilium.ledger.transaction import Operation
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, WEST, Actor, ContractHarness
+from tests.unit.contracts.network.rules_fixtures import KEYS, NOTES, Note, noting
 
 DAY_MS = w.DAY_MS
-KEYS = {who.name: w.actor(f"validator of {who.name}") for who in (NORTH, SOUTH, WEST)}
-
-
-class Note(codec.Wire, frozen=True):
-    number: codec.Uint
-
-
-NOTES = application_slot("notes", "notes", (16,), Note, 16)
-
-
-def noting(version: int) -> Contract:
-    """An application that keeps a number; version 2 keeps it doubled."""
-
-    def keep(body: Note, context: OperationContext) -> None:
-        NOTES.put(context.state, Note(body.number * version), context.sender)
-
-    return Contract("notes", (OperationSpec("notes.keep", Note, keep),), (NOTES,), version=version)
 
 
 BOOK = Rulebook([*plugins.in_every_version(), noting(1), noting(2)])

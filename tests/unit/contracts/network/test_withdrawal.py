@@ -8,7 +8,7 @@ from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import PROPOSALS_OPEN_MAX, SuspendInstitution
 from consilium.contracts.registry import SHARED
 from consilium.testkit import contracts as w
-from tests.unit.contracts.network.test_governance import A, B, C, Council, D
+from tests.unit.contracts.network.governance_fixtures import A, B, C, Council, D
 
 
 @pytest.fixture

@@ -13,20 +13,13 @@ from consilium.contracts.registry import SHARED, Registry
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import APP, DAN, DORA, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import care
-from tests.unit.contracts.records.test_records import beginning
-
-GENERAL = [w.compartment_of(PETRA)]
+from tests.unit.contracts.people.representation_fixtures import GENERAL, managed
+from tests.unit.contracts.records.records_fixtures import beginning
 
 
 @pytest.fixture
 def world() -> ContractHarness:
     return ContractHarness().populate()
-
-
-def managed(**changes: object) -> consent.GrantConsent:
-    """What a manager may grant alone, or with something changed."""
-    values: dict[str, object] = {"compartments": GENERAL, "not_after": w.START_MS + w.DAY_MS}
-    return w.granting("m", SOUTH, **{**values, **changes})  # type: ignore[arg-type]
 
 
 def test_who_enrolled_a_patient_consents_only_once_the_patient_appointed_it(world: ContractHarness) -> None:

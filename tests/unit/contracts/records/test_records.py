@@ -21,6 +21,7 @@ from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import APP, DORA, NOBODY, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness
+from tests.unit.contracts.records.records_fixtures import _SHARED, beginning, sharing
 
 
 @pytest.fixture
@@ -34,15 +35,6 @@ def fresh() -> ContractHarness:
     world = ContractHarness()
     world.ok(NORTH, world.enrolment(PETRA, NORTH, "patient"))
     return world
-
-
-def sharing(
-    body: records.OpenCompartments, *, general: bool = True, **changes: object
-) -> records.OpenCompartments:
-    """The opening with its general compartment (or else the first of the sensitive ones) changed."""
-    chosen = next(one for one in body.compartments if one.general == general)
-    changed = [msgspec.structs.replace(one, **changes) if one is chosen else one for one in body.compartments]
-    return msgspec.structs.replace(body, compartments=sorted(changed, key=lambda one: one.compartment))
 
 
 def test_the_manager_or_the_patient_opens(fresh: ContractHarness) -> None:
@@ -202,10 +194,6 @@ def test_two_of_two(fresh: ContractHarness) -> None:
     assert (epoch.threshold, epoch.custodians) == (2, [SOUTH.id, NORTH.id])
 
 
-def beginning(patient: w.Actor, label: str = "new point") -> records.BeginEpoch:
-    return records.BeginEpoch(w.compartment_of(patient), [w.some_point(label)], [SOUTH.id])
-
-
 def test_an_ended_epoch_takes_no_records_and_is_remembered(world: ContractHarness) -> None:
     leaf = world.ok(PETRA, beginning(PETRA))
     begun = records.EpochBegun(w.compartment_of(PETRA), 1)
@@ -343,22 +331,6 @@ def test_positions_against_a_twin_that_keeps_a_list(count: int, attempts: list[i
             visible = records.visible_record(world.state, w.record_id(f"t{index}")) is not None
             anchored = records.RECORDS.get(world.state, w.record_id(f"t{index}")) is not None
             assert visible == (complete and anchored)
-
-
-class _Shared:
-    """One populated world, copied for each example."""
-
-    def __init__(self) -> None:
-        self.world = ContractHarness().populate()
-
-    def copy(self) -> ContractHarness:
-        world = ContractHarness()
-        world.state.values = dict(self.world.state.values)
-        world.time_ms, world.height = self.world.time_ms, self.world.height
-        return world
-
-
-_SHARED = _Shared()
 
 
 def test_a_suspended_custodian_takes_no_new_compartment(fresh: ContractHarness) -> None:

@@ -24,8 +24,8 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
-from tests.unit.contracts.people.test_representation import managed
-from tests.unit.contracts.records.test_records import beginning
+from tests.unit.contracts.people.representation_fixtures import managed
+from tests.unit.contracts.records.records_fixtures import beginning
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from consilium.ledger.execution import ReceiptLeaf
 from consilium.testkit.contracts import NORTH, SOUTH, WEST, ContractHarness
 from tests.unit.contracts import fuzzing
 from tests.unit.contracts.samples import slips
-from tests.unit.contracts.samples.test_samples import REGISTRY
+from tests.unit.contracts.samples.samples_fixtures import REGISTRY
 
 DRAWN = 600
 

@@ -12,7 +12,7 @@ from consilium.appkit.cli.listing import plain
 from consilium.testkit.contracts import NORTH, SOUTH, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.samples import commands, slips
 from tests.unit.contracts.samples.nodes import WorldNode
-from tests.unit.contracts.samples.test_samples import REGISTRY, claiming, issuing
+from tests.unit.contracts.samples.samples_fixtures import REGISTRY, claiming, issuing
 
 FIRST, SECOND = some("first slip"), some("second slip")
 

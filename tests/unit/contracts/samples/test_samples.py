@@ -9,20 +9,22 @@ import pytest
 
 from consilium.client.crypto import group
 from consilium.client.operations.identity import carried
-from consilium.client.private_data import letter_digest
-from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
 from consilium.ledger.execution import ReceiptLeaf
 from consilium.testkit import contracts as w
-from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, START_MS, WEST, Actor, ContractHarness, some
+from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, WEST, Actor, ContractHarness, some
 from tests.unit.contracts.samples import bills, slips, visits
+from tests.unit.contracts.samples.samples_fixtures import (
+    PATIENTS,
+    REGISTRY,
+    SLIP,
+    VISIT,
+    claiming,
+    issuing,
+    signed,
+)
 
-REGISTRY = Registry((*CONTRACTS, slips.CONTRACT, visits.CONTRACT, bills.CONTRACT))
-SLIP, VISIT = some("slip"), some("visit")
-PATIENTS = SigningKey(some("the slip's own secret", 32))
-"""Whoever has it speaks for the slip, and is nobody on the ledger."""
-TEXT = b"sealed for whoever has the slip"
 PRICE = w.some_point("price")
 
 
@@ -30,37 +32,6 @@ PRICE = w.some_point("price")
 def world() -> ContractHarness:
     """North is a clinic; South and West are pharmacies."""
     return ContractHarness(registry=REGISTRY)
-
-
-def signed(
-    world: ContractHarness,
-    body: Any,
-    carrier: Actor | None,
-    *,
-    key: SigningKey = PATIENTS,
-    not_after: int = 0,
-    chain_id: bytes = b"",
-) -> Any:
-    """The body with an act of who holds the key, for a week unless it says otherwise."""
-    return carried.sign(
-        key,
-        chain_id or world.chain_id,
-        world.operation(body).name,
-        body,
-        not_after_ms=not_after or world.time_ms + 7 * DAY_MS,
-        carrier=carrier.id if carrier is not None else None,
-    ).body
-
-
-def claiming(
-    world: ContractHarness, carrier: Actor | None, slip: bytes = SLIP, **changes: Any
-) -> slips.Claim:
-    claim: slips.Claim = signed(world, slips.Claim(slip, carried.UNSIGNED), carrier, **changes)
-    return claim
-
-
-def issuing(slip: bytes = SLIP) -> slips.Issue:
-    return slips.Issue(slip, PATIENTS.public, START_MS + 30 * DAY_MS, letter_digest(TEXT))
 
 
 def billing(service: Any, done: bytes, price: bytes = PRICE, times: int = 1) -> bills.Bill:

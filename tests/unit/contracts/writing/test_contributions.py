@@ -10,7 +10,7 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_writing_cases import contributing, ordering
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 
 
 def written(world, body):

@@ -15,7 +15,7 @@ from consilium.ledger import codec
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts.golden_erasure_cases import erasing, erasure as erasure_id
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 
 FIRST, SECOND, THIRD = (w.record_id(label) for label in ("one", "two", "three"))
 

@@ -14,7 +14,7 @@ from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAY_MS, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_writing_cases import ordering
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 
 YEAR_MS = 365 * DAY_MS
 

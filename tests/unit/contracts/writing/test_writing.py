@@ -8,7 +8,7 @@ from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DORA, NORTH, PETRA, SOUTH, WEST, ContractHarness
 from tests.unit.contracts.golden_writing_cases import CONFIRM, HIDE, STRANGE, ordering
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 
 
 def counted(world: ContractHarness) -> tuple[int, int, int]:

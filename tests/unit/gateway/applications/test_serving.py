@@ -20,7 +20,7 @@ from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL, PORTAL_SCOPE
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.gate.test_every_route import complete_gateway
+from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
 pytestmark = pytest.mark.integration
 

@@ -9,20 +9,20 @@ import pytest
 from consilium.gateway.bulk.export import deletions as tracking
 from consilium.gateway.bulk.wards.list_store import PatientListStore
 from consilium.gateway.smart import scopes
-from tests.unit.gateway.bulk import test_exporting
-from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeCharts, a_chart, an_entry
-from tests.unit.gateway.bulk.test_exporting import (  # noqa: F401 (`exports_of` is a fixture)
+from tests.unit.gateway.bulk import exporting_fixtures
+from tests.unit.gateway.bulk.exporting_fixtures import (
     ASYNC,
     EXPORT,
     NOW_MS,
     OTHERS,
     a_result,
     exported,
-    exports_of,
+    exports_of,  # noqa: F401 (`exports_of` is a fixture)
     fetched,
     finished,
     names,
 )
+from tests.unit.gateway.bulk.some_charts import ADA, BEN, FakeCharts, a_chart, an_entry
 
 pytestmark = pytest.mark.integration
 
@@ -160,5 +160,5 @@ async def test_any_other_time_selects_what_was_recorded_after_it(exports_of):  #
 async def test_a_new_consent_exports_its_records_again(exports_of, monkeypatch):  # noqa: F811
     made = await exports_of(FakeCharts(a_chart(OTHERS)))
     unchanged = await since(made, await since(made))
-    monkeypatch.setattr(test_exporting, "GRANTED_MS", NOW_MS - 1)
+    monkeypatch.setattr(exporting_fixtures, "GRANTED_MS", NOW_MS - 1)
     assert (names(unchanged), names(await since(made, unchanged))) == ({}, {"Observation.others.ndjson": 1})

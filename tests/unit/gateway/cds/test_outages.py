@@ -13,7 +13,7 @@ from consilium.gateway.writes.pending_writes import PendingWrites
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from tests.unit.formats.decision_support.examples import order
-from tests.unit.gateway.gate.test_every_route import complete_gateway
+from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
 pytestmark = pytest.mark.integration
 

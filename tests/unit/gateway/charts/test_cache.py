@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-import json
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
@@ -14,7 +12,6 @@ import pytest
 from consilium.client.crypto.release import RELEASE_VERSION, Release, seal_release
 from consilium.client.operations.consent import consent
 from consilium.client.operations.records import corrections, records
-from consilium.client.operations.records.records import HeaderFields, Payload
 from consilium.client.rpc import Released
 from consilium.client.wallet import Wallet
 from consilium.contracts.access import access
@@ -23,7 +20,8 @@ from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.charts.records import CHART_BYTES_MIN
 from consilium.gateway.core.requester import FhirRequester
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import MemoryNetwork, code_of, later, network, staff
+from consilium.testkit.memory.network import MemoryNetwork, code_of, network, staff
+from tests.unit.gateway.charts.cache_fixtures import charts_of, fail_second_release, permit, record
 
 MINUTE_MS = 60_000
 
@@ -32,35 +30,6 @@ MINUTE_MS = 60_000
 async def care() -> AsyncIterator[MemoryNetwork]:
     async with network() as made:
         yield made
-
-
-def charts_of(care: MemoryNetwork, memory_bytes_max: int = 10**9) -> OpenCharts:
-    return OpenCharts([care.rpc], memory_bytes_max=memory_bytes_max, clock_ms=care.node.clock.now_ms)  # type: ignore[list-item]
-
-
-async def record(
-    care: MemoryNetwork, patient: Wallet, kind: str = "Condition", of_class: int = GENERAL
-) -> bytes:
-    raw = json.dumps({"resourceType": kind, "id": "1", "subject": {"reference": "Patient/1"}}).encode()
-    known = await records.class_map_from(care.session(patient), patient)
-    payload = Payload(raw, HeaderFields(kind, "1", "application/fhir+json"), (of_class,))
-    done = await records.import_records(care.north, patient.identity, [payload], class_map=known)
-    for transaction in done.transactions:
-        await care.service.wait(transaction, 20, certified=True)
-    return done.records[0]
-
-
-async def permit(care: MemoryNetwork, patient: Wallet, **given: object) -> bytes:
-    until_ms = later(care)
-    found, _ = await consent.grant(
-        care.session(patient),
-        care.south.identity,
-        ["TREAT"],
-        not_after_ms=until_ms,
-        **given,  # type: ignore[arg-type]
-    )
-    await care.tick()
-    return found
 
 
 async def another(care: MemoryNetwork, name: str) -> Wallet:
@@ -240,18 +209,6 @@ async def test_a_record_that_arrives_while_a_chart_opens_is_in_the_next_read(
     after = await charts.open(asker, care.petra.identity)
     assert [one.type for one in after] == ["Patient", "Condition", "Observation"]
     assert not charts.is_behind(asker, care.petra.identity)
-
-
-def fail_second_release(care: MemoryNetwork, monkeypatch, code: str) -> None:
-    """Refuse the second request for records. A prefetch may send it before the first has been answered."""
-    release, calls = care.rpc.release, itertools.count(1)
-
-    async def counted(*arguments, **options):
-        if next(calls) == 2:
-            raise Refused(code)
-        return await release(*arguments, **options)
-
-    monkeypatch.setattr(care.rpc, "release", counted)
 
 
 async def test_a_record_that_an_outage_withheld_is_in_the_next_read(care: MemoryNetwork, monkeypatch) -> None:

@@ -12,7 +12,7 @@ from consilium.contracts.records import records
 from consilium.gateway.charts import records as chart_records
 from consilium.gateway.charts.cache import OpenCharts
 from consilium.gateway.core.requester import FhirRequester
-from tests.unit.ingest.queue.test_pipeline import database_setting as database_setting, opened as opened
+from tests.unit.ingest.queue.pipeline_fixtures import database_setting as database_setting, opened as opened
 from tests.unit.ingest.sources import NORA, Sources, observation
 
 pytestmark = pytest.mark.integration

@@ -11,7 +11,7 @@ from consilium.contracts.records import records
 from consilium.gateway.charts import records as chart_records
 from consilium.gateway.core.requester import FhirRequester
 from consilium.testkit.memory.network import MemoryNetwork, network
-from tests.unit.gateway.charts.test_cache import charts_of, permit, record
+from tests.unit.gateway.charts.cache_fixtures import charts_of, permit, record
 
 
 async def lose(care: MemoryNetwork, identifier: bytes) -> None:

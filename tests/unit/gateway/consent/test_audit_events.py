@@ -11,7 +11,7 @@ from consilium.contracts.access import accounting
 from consilium.gateway.consent import audit_events as accounting_fhir
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork
-from tests.unit.client.operations.charts.test_disclosures import (
+from tests.unit.client.operations.charts.disclosures_fixtures import (
     HOME,
     OPENER,
     SECOND,

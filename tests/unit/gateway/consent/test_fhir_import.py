@@ -22,6 +22,7 @@ from consilium.gateway.consent.fhir_export import write_consent
 from consilium.gateway.consent.fhir_import import ConsentRefused, Draft, Known, read_consent
 from consilium.ledger.codec import UINT_MAX
 from tests.unit.gateway.consent import ihe_pcf
+from tests.unit.gateway.consent.fhir_import_fixtures import V3, coding, consent, purpose, recipient
 from tests.unit.gateway.consent.ihe_pcf import (
     KNOWN,
     MAP,
@@ -34,16 +35,15 @@ from tests.unit.gateway.consent.ihe_pcf import (
 )
 
 TABLE = json.loads((Path(__file__).parent / "ihe_pcf_table.json").read_text(encoding="utf-8"))
-V3 = "http://terminology.hl7.org/CodeSystem/v3-"
 
 
 def expected_of(entry: dict[str, Any]) -> dict[str, dict[str, set[str]]]:
     found: dict[str, dict[str, set[str]]] = {}
     for reader in READERS:
-        for purpose in PURPOSES:
-            name = entry.get(reader, {}).get(purpose, entry.get("everybody", {}).get(purpose))
+        for code in PURPOSES:
+            name = entry.get(reader, {}).get(code, entry.get("everybody", {}).get(code))
             if name is not None:
-                found.setdefault(reader, {})[purpose] = {*TABLE["sets"][name]}
+                found.setdefault(reader, {})[code] = {*TABLE["sets"][name]}
     return found
 
 
@@ -74,34 +74,6 @@ def test_the_table_has_every_example_and_no_other(test_data: Path) -> None:
 
 
 # --- by itself, without the examples --------------------------------------------------------------------------------
-
-
-def coding(system: str, code: str) -> dict[str, str]:
-    return {"system": system, "code": code}
-
-
-def purpose(*codes: str) -> list[dict[str, str]]:
-    return [coding(f"{V3}ActReason", code) for code in codes]
-
-
-def recipient(reference: str) -> dict[str, Any]:
-    role = {"coding": [coding(f"{V3}ParticipationType", "IRCP")]}
-    return {"role": role, "reference": {"reference": reference}}
-
-
-def consent(**provision: Any) -> dict[str, Any]:
-    return {
-        "resourceType": "Consent",
-        "status": "active",
-        "scope": {
-            "coding": [coding("http://terminology.hl7.org/CodeSystem/consentscope", "patient-privacy")]
-        },
-        "category": [{"coding": [coding("http://loinc.org", "59284-0")]}],
-        "patient": {"reference": "Patient/ex-patient"},
-        "dateTime": "2022-06-13",
-        "policy": [{"uri": "https://profiles.ihe.net/ITI/PCF/Policy-basic-normal"}],
-        "provision": {"type": "permit", "purpose": purpose("TREAT"), **provision},
-    }
 
 
 def read(**provision: Any) -> Draft:

@@ -11,8 +11,8 @@ from hypothesis import given, strategies as st
 from consilium.gateway.consent.fhir_import import ConsentRefused
 from consilium.gateway.consent.intake import original_payload, read_original
 from consilium.gateway.consent.normalisation import consent_from_json
+from tests.unit.gateway.consent.fhir_import_fixtures import coding, consent, recipient
 from tests.unit.gateway.consent.ihe_pcf import KNOWN, NOW_MS
-from tests.unit.gateway.consent.test_fhir_import import coding, consent, recipient
 
 ENCODINGS = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
 

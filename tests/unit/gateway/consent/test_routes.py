@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -21,43 +21,15 @@ from consilium.client.operations.network import credentials
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.records.records import PATIENTS
-from consilium.gateway.consent.accounting import AccountingCache
 from consilium.gateway.consent.drafts import DRAFTS_PER_PATIENT_MAX, Drafts
 from consilium.gateway.consent.routes import routes
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.app import application
-from consilium.ledger.errors import Refused
 from consilium.ledger.receipt import verify_receipt
-from consilium.testkit.memory.network import MemoryNetwork, later, network, staff
+from consilium.testkit.memory.network import later, network, staff
+from tests.unit.gateway.consent.routes_fixtures import Endpoint, proposal
 
 pytestmark = pytest.mark.integration
-
-TERMS = "http://terminology.hl7.org/CodeSystem/"
-
-
-@dataclass
-class Endpoint:
-    """`dora` works for south, and asks with the key of her shift; `sam` works there too. West licensed both."""
-
-    care: MemoryNetwork
-    http: TestClient[Any, Any]
-    askers: dict[str, FhirRequester]
-    dora: Wallet
-    sam: Wallet
-    accountings: AccountingCache = field(default_factory=AccountingCache)
-
-    async def asker(self, token: str) -> FhirRequester:
-        if token not in self.askers:
-            raise Refused("gateway.unauthorised")
-        return self.askers[token]
-
-    async def ask(self, method: str, path: str, status: int = 200, token: str = "dora", **given: Any) -> Any:
-        headers = {"Authorization": f"Bearer {token}", **given.pop("headers", {})}
-        async with self.http.request(method, f"/fhir/{path}", headers=headers, **given) as answer:
-            raw = await answer.read()
-            assert answer.status == status, raw
-            is_file = "attachment" in answer.headers.get("Content-Disposition", "")
-            return raw if is_file or not raw else json.loads(raw)
 
 
 @pytest.fixture
@@ -81,28 +53,6 @@ async def endpoint(database) -> AsyncIterator[Endpoint]:
         app = application(routes(made, Drafts(database), made.accountings))
         async with TestClient(TestServer(app)) as made.http:
             yield made
-
-
-def proposal(endpoint: Endpoint, **given: Any) -> dict[str, Any]:
-    """South asks to read what is general, for treatment."""
-    role = {"coding": [{"system": f"{TERMS}v3-ParticipationType", "code": "IRCP"}]}
-    actor = {"role": role, "reference": {"reference": f"Organization/{endpoint.care.south.identity.hex()}"}}
-    return {
-        "resourceType": "Consent",
-        "status": "proposed",
-        "scope": {"coding": [{"system": f"{TERMS}consentscope", "code": "patient-privacy"}]},
-        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
-        "patient": {"reference": f"Patient/{endpoint.care.petra.identity.hex()}"},
-        "policyRule": {"coding": [{"system": f"{TERMS}v3-ActCode", "code": "OPTIN"}]},
-        "provision": {
-            "type": "permit",
-            "period": {"end": "2100-01-01"},
-            "actor": [actor],
-            "purpose": [{"system": f"{TERMS}v3-ActReason", "code": "TREAT"}],
-            "securityLabel": [{"system": "urn:consilium:record-class", "code": "general"}],
-        },
-        **given,
-    }
 
 
 def posted(resource: Any) -> dict[str, Any]:

@@ -1,31 +1,21 @@
 """Enumerate the routes of a complete gateway, and fail for any that bypasses the authorization gate."""
 
-import asyncio
 import itertools
 import re
-from contextlib import asynccontextmanager
-from types import SimpleNamespace
-from unittest import mock
 
 import pytest
-from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
+from aiohttp.test_utils import make_mocked_request
 
-from consilium.appkit import plugins
 from consilium.client.operations.identity import identity
 from consilium.client.operations.records import records
-from consilium.config.sections import GatewaySection
-from consilium.gateway.app import server
 from consilium.gateway.applications.roles import StaffRoles
-from consilium.gateway.bulk.wiring import Hospital
 from consilium.gateway.core.requester import FhirRequester
 from consilium.gateway.rest.enforcement import OPEN_ROUTES
 from consilium.gateway.rest.route_options import ROUTE_OPTIONS
 from consilium.gateway.smart import scopes
 from consilium.gateway.smart.clients import PORTAL
-from consilium.gateway.smart.requesters import TokenAskers
-from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.smart.hospital import hospital
+from tests.unit.gateway.gate.every_route_fixtures import complete_gateway
 
 pytestmark = pytest.mark.integration
 
@@ -35,48 +25,6 @@ VALUES += (f"summary-{ID}", f"devices-{ID}", "order-sign", "Group")
 """Candidates for the variables in a route's path."""
 WITHOUT_SCOPE = ("/fhir/Subscription", "/staff/", "/smart/shift", "/apps/permissions")
 """Routes that return the requester's own subscriptions or permissions, or that only the portal may use."""
-
-
-@asynccontextmanager
-async def complete_gateway(database, tmp_path, tokens, applications=None):
-    """Yield the application that `serve` builds, and its network. `tokens` maps access tokens to requesters."""
-
-    async def resolve(self, token):
-        if token not in tokens:
-            raise Refused("gateway.unauthorised")
-        return tokens[token]
-
-    async def idle(self):
-        await asyncio.Event().wait()
-
-    built, build = [], server.application
-    listener = SimpleNamespace(open=lambda: None, close=mock.AsyncMock(), heard=lambda protocol: None)
-    listening, stop = asyncio.Event(), asyncio.Event()
-    with (
-        mock.patch.object(TokenAskers, "asker", resolve),
-        mock.patch.object(server, "application", lambda *a, **k: built.append(build(*a, **k)) or built[0]),
-        mock.patch.object(server, "BEGINNING_S", 0),
-        # The network in memory has no event stream.
-        mock.patch.object(server.RevocationWatcher, "run", idle),
-        mock.patch.object(server.Subscriptions, "run", idle),
-    ):
-        async with hospital(database, demo=True) as north, asyncio.TaskGroup() as group:
-            smart, session = north.smart, north.care.north
-            context = server.InstitutionContext(
-                session,
-                [],
-                "",
-                mock.AsyncMock(),
-                tmp_path,
-                plugins.staff_actions(),
-                applications=applications or plugins.routes(),
-            )
-            arguments = (GatewaySection(), context, Hospital(database), smart.askers, smart.standing, smart)
-            group.create_task(server.serve(*arguments, lambda _: listener, stop, listening.set))
-            await listening.wait()
-            async with TestClient(TestServer(built[0])) as http:
-                yield built[0], http, north.care
-            stop.set()
 
 
 async def path_to(app, route):

@@ -13,8 +13,15 @@ from consilium.gateway.rest.app import application
 from consilium.gateway.review.routes import WITHHELD, ReviewRoutes
 from consilium.ingest.review.items import State
 from consilium.testkit.memory.chain import wallet_of
-from tests.unit.gateway.review.test_review_service import INES, NORA, office  # noqa: F401 (fixture)
-from tests.unit.ingest.queue.test_pipeline import database_setting, opened  # noqa: F401 (fixtures)
+from tests.unit.gateway.review.review_service_fixtures import (
+    INES,
+    NORA,
+    office,  # noqa: F401 (fixture)
+)
+from tests.unit.ingest.queue.pipeline_fixtures import (
+    database_setting,  # noqa: F401 (fixtures)
+    opened,  # noqa: F401 (fixtures)
+)
 from tests.unit.ingest.readers.hl7v2.messages import message
 
 pytestmark = pytest.mark.integration

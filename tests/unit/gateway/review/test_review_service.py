@@ -11,20 +11,9 @@ from dataclasses import replace
 import pytest
 
 from consilium.client.operations.charts import linking
-from consilium.client.operations.network.history import records_of
-from consilium.config.sections import Hl7Sender
-from consilium.database.managed_wallets import ManagedWallets
-from consilium.gateway.audit.trail import AuditTrail
-from consilium.gateway.mllp.frames import Frame
-from consilium.gateway.mllp.handler import MessageHandler
-from consilium.gateway.mllp.message_store import ActiveRecordStore
-from consilium.gateway.mllp.record_ids import RecordIds
 from consilium.gateway.review.redirection import redirected
-from consilium.gateway.review.replay import Replayer
-from consilium.gateway.review.service import Reviewer, ReviewService
 from consilium.ingest import backlog
 from consilium.ingest.queue.api import Change
-from consilium.ingest.readers.hl7v2.profiles import NO_PROFILES, SenderProfiles
 from consilium.ingest.readers.input_files import Reader
 from consilium.ingest.review import items
 from consilium.ingest.review.bundles import encode_changes
@@ -33,13 +22,14 @@ from consilium.ingest.review.items import Finding, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from consilium.runtime.clock import wall_ms
-from tests.unit.ingest.queue.test_pipeline import (  # noqa: F401 (fixtures)
+from tests.unit.gateway.review.review_service_fixtures import INES, NORA, office as office
+from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,
     BOB,
     SOURCE,
-    database_setting,
+    database_setting,  # noqa: F401 (fixtures)
     delivery,
-    opened,
+    opened,  # noqa: F401 (fixtures)
     patient,
     pulse,
 )
@@ -47,51 +37,7 @@ from tests.unit.ingest.readers.hl7v2.messages import message, result
 
 pytestmark = pytest.mark.integration
 
-NORA = {3: "52247^^^ELM^MR", 5: "Gale^Nora", 7: "19810412", 8: "F"}
-INES = {3: "52248^^^ELM^MR", 5: "Wardlow^Ines", 7: "19810412", 8: "F"}
 MIXED_UP = INES | {3: NORA[3]}
-
-
-class Office:
-    """An institution with an MLLP handler and a reviewer."""
-
-    def __init__(self, hospital) -> None:
-        self.hospital, self.session, database = hospital, hospital.care.north, hospital.database
-        self.queue = ReviewQueue(database)
-        self.trail = AuditTrail(database, self.session.identity)
-        self.service = ReviewService(self.queue, Reviewer("Ann", b"A" * 16), self.trail)
-        self.replayer = Replayer(self.queue, hospital.road, self.session, NO_PROFILES)
-        names, store = RecordIds(self.session.wallet.root), ActiveRecordStore(database)
-        senders = SenderProfiles([Hl7Sender(unsupported_types="hold")])
-        self.handler = MessageHandler(hospital.road, names, store, wall_ms, lambda claim: None, senders)
-        self.wallets = ManagedWallets(database)
-
-    async def send(self, text: str) -> str:
-        answer = (await self.handler.answer(Frame(text.encode()))).decode()
-        assert "MSA|AA|" in answer, answer
-        async with asyncio.timeout(60):
-            while backlog.backlog_in(self.hospital.database.backend).pending:
-                await self.hospital.care.tick()
-        return answer
-
-    async def admit(self, person) -> bytes:
-        before = set(self.wallets.accounts())
-        await self.send(message("ADT^A28", person=person))
-        (account,) = set(self.wallets.accounts()) - before
-        return account
-
-    async def count(self, *accounts: bytes) -> list[int]:
-        await self.hospital.care.tick()
-        return [len(await records_of(self.session.rpc, one)) for one in accounts]
-
-    async def replay(self, number: int = 1):
-        return await self.service.replay(number, "", self.replayer)
-
-
-@pytest.fixture
-async def office(opened):  # noqa: F811
-    async with opened() as hospital:
-        yield Office(hospital)
 
 
 async def test_a_result_under_another_patients_number_goes_where_the_reviewer_says(office):

@@ -22,7 +22,7 @@ from consilium.gateway.staff import chart_status
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import MemoryNetwork, network
-from tests.unit.gateway.charts.test_cache import charts_of, fail_second_release, permit, record
+from tests.unit.gateway.charts.cache_fixtures import charts_of, fail_second_release, permit, record
 
 pytestmark = pytest.mark.integration
 

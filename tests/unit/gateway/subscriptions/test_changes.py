@@ -2,30 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import replace
 
 import pytest
 
 from consilium.contracts.writing import corrections
-from consilium.gateway.charts.assembly import ChartRecord
 from consilium.gateway.subscriptions import topics
 from consilium.ingest.validation.sender_addresses import DELETED
 from consilium.ledger.execution import Event
-from tests.unit.gateway.endpoints import HOSPITAL, PATIENT, RECORDED_MS, chart_of
+from tests.unit.gateway.endpoints import PATIENT, RECORDED_MS, chart_of
+from tests.unit.gateway.subscriptions.changes_fixtures import result
 from tests.unit.gateway.subscriptions.desk import desk
 
 pytestmark = pytest.mark.integration
-
-
-def result(record: bytes, code: str = "2823-3", **more) -> ChartRecord:
-    resource = {
-        "resourceType": "Observation",
-        "status": "final",
-        "code": {"coding": [{"code": code}]},
-        **more,
-    }
-    return ChartRecord(record * 16, HOSPITAL, RECORDED_MS, json.dumps(resource).encode(), "Observation")
 
 
 @pytest.mark.parametrize("fate", ["retracted", "deleted", "restricted", "erased"])

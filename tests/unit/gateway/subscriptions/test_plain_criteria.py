@@ -17,8 +17,8 @@ from consilium.gateway.subscriptions import requests
 from consilium.gateway.subscriptions.event_evaluator import EventEvaluator
 from consilium.ledger.execution import Event
 from tests.unit.gateway.endpoints import PATIENT, RECORDED_MS, chart_of
+from tests.unit.gateway.subscriptions.changes_fixtures import result
 from tests.unit.gateway.subscriptions.desk import END_S, desk
-from tests.unit.gateway.subscriptions.test_changes import result
 
 pytestmark = [pytest.mark.integration, pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)]
 

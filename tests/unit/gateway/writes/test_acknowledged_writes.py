@@ -11,7 +11,7 @@ from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
 from tests.unit.gateway.writes.desk import person, pulse
-from tests.unit.gateway.writes.test_own_ids import before_and_after, desk as desk
+from tests.unit.gateway.writes.own_ids_fixtures import before_and_after, desk as desk
 
 pytestmark = pytest.mark.integration
 

@@ -13,26 +13,14 @@ from consilium.formats.fhir import xml
 from consilium.gateway.rest.responses import decode
 from consilium.ingest.validation.sender_addresses import DELETED
 from consilium.ingest.validation.structure import check_resource
-from tests.unit.gateway.writes.desk import MRN, PATCH, entry, open_desk, person, pulse
+from tests.unit.gateway.writes.desk import MRN, PATCH, entry, person, pulse
+from tests.unit.gateway.writes.own_ids_fixtures import before_and_after, desk as desk
 
 pytestmark = pytest.mark.integration
 
 LAB = "urn:oid:2.999.7.9"
 XML = {"Content-Type": "application/fhir+xml"}
 URN = "urn:uuid:00000000-0000-4000-8000-00000000000"
-
-
-@pytest.fixture
-async def desk(tmp_path):
-    async with open_desk(tmp_path) as one:
-        one.log_in("lab")
-        yield one
-
-
-async def before_and_after(desk):
-    yield
-    await desk.record()
-    yield
 
 
 def statuses(response):

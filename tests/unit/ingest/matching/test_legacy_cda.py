@@ -21,6 +21,7 @@ from consilium.ingest.readers.input_files import read_chart
 from consilium.ingest.readers.original import original_document
 from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.testkit.memory.network import code_of, empty_network
+from tests.unit.ingest.intake_fixtures import _intake
 from tests.unit.ingest.journals import journal_at
 from tests.unit.ingest.readers.cda.documents import (
     HOSPITAL,
@@ -32,7 +33,6 @@ from tests.unit.ingest.readers.cda.documents import (
     section,
     vaccine,
 )
-from tests.unit.ingest.test_intake import _intake
 
 UUID = "AB12CD34-0000-4000-8000-00000000ABCD"
 RECORD_NUMBER = {"coding": [{"system": "http://terminology.hl7.org/CodeSystem/v2-0203", "code": "MR"}]}

@@ -15,10 +15,9 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.queue import pipeline
 from consilium.ingest.queue.api import Change, IngestionBatch, QueuedBatchStatus
 from consilium.ingest.queue.inbox import Inbox, Run
-from consilium.ingest.queue.pipeline import background_recording
 from consilium.ingest.validation.conditions import Condition
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.queue.test_pipeline import (
+from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,
     BOB,
     SOURCE,
@@ -27,6 +26,7 @@ from tests.unit.ingest.queue.test_pipeline import (
     opened as opened,
     pulse,
 )
+from tests.unit.ingest.queue.recorder_fixtures import cut_off
 
 pytestmark = pytest.mark.integration
 
@@ -46,25 +46,6 @@ def gone(name):
 async def take(hospital, *changes):
     """Under a key of its own, as when a sender groups its changes otherwise after a crash."""
     return await hospital.road.take(IngestionBatch(next(_keys).to_bytes(32, "big"), SOURCE, changes))
-
-
-async def cut_off(opened, monkeypatch, where=None):
-    """Record until the process ends: before the first transaction leaves, once it has, or when all is recorded."""
-
-    def end(*_, **__):
-        raise Ended
-
-    with monkeypatch.context() as patch:
-        async with opened(records=False) as hospital:
-            if where == "arrived":
-                patch.setattr(Inbox, "arrived", end)
-            elif where:
-                hospital.care.rpc.fail[where] = [Ended()]
-            async with background_recording(hospital.road) as recording, asyncio.timeout(60):
-                with pytest.raises(BaseExceptionGroup) as ended:
-                    await recording
-            assert all(isinstance(one, Ended) for one in ended.value.exceptions)
-            await hospital.care.tick()
 
 
 async def chart(hospital, last, first):

@@ -27,7 +27,7 @@ from consilium.runtime.clock import wall_ms
 from consilium.testkit.memory.network import empty_network
 from tests.databases import institution_config, running_postgresql
 from tests.unit.ingest.journals import plaintext_in, rows_about, rows_of
-from tests.unit.ingest.queue.test_pipeline import (
+from tests.unit.ingest.queue.pipeline_fixtures import (
     ADA,
     BOB,
     WITHIN_S,

@@ -1,40 +1,22 @@
 """The review queue's store, on both engines."""
 
-from dataclasses import replace
-
 import pytest
 
 from consilium.database.registry import built_in_schemas
-from consilium.ingest.matching.journal import IntakeJournal, KnownPerson
 from consilium.ingest.review import items, tables
 from consilium.ingest.review.bundles import decode_changes, encode_changes
-from consilium.ingest.review.items import Decision, Detail, Finding, State
+from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
-from consilium.ingest.validation.patient_identifiers import says_who
 from consilium.ledger.errors import Refused
 from tests.databases import leaked
-
-NORA, INES = b"n" * 16, b"i" * 16
-
-
-def number(value):
-    return [{"system": "urn:mrn", "value": value, "type": {"coding": [{"code": "MR"}]}}]
-
-
-def enrol(database, identity, value):
-    numbers = says_who({"identifier": number(value)}).numbers
-    IntakeJournal(database).note_known(KnownPerson(identity, numbers[0].key, numbers))
-
-
-def finding(key=b"1", **changes):
-    detail = Detail("OBX[1]-5", "unknown type", "canary-value")
-    found = Finding(key, items.UNKNOWN_CONTENT, "lab", "canary-label", items.HL7V2, b"canary-original")
-    return replace(found, details=[detail], **changes)
-
-
-def stored_originals(database):
-    with database.read() as transaction:
-        return [row.content for row in transaction.execute(tables.ORIGINALS.select())]
+from tests.unit.ingest.review.review_store_fixtures import (
+    INES,
+    NORA,
+    enrol,
+    finding,
+    number,
+    stored_originals,
+)
 
 
 def test_an_item_is_held_once_and_encrypted(database):

@@ -4,20 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
-from pathlib import Path
+from contextlib import ExitStack, suppress
 
 import aiohttp
 import pytest
 
 from consilium.client.operations.records import records
 from consilium.client.rpc import RpcClient
-from consilium.client.session import Session
-from consilium.client.wallet import Wallet, load
+from consilium.client.wallet import Wallet
 from consilium.config.loader import Config, read_ports
 from consilium.ledger.errors import Contradicted, InvariantBroken, Refused, StoreFailed
-from consilium.ledger.genesis import Genesis
 from consilium.node.app import startup, supervision, wiring
 from consilium.node.app.wiring import run_node
 from consilium.node.consensus.driver import Driver
@@ -45,47 +41,9 @@ from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.chain import until
 from tests.unit.client.conftest import build
+from tests.unit.node.app.wiring_fixtures import Running, folder as folder, started
 
 pytestmark = pytest.mark.integration
-
-
-@pytest.fixture
-def folder(tmp_path: Path) -> NodeFolder:
-    """A network of one."""
-    (node,) = cluster.create_cluster(tmp_path / "cluster", 1)
-    return node
-
-
-class Running:
-    """A node that runs in this process."""
-
-    def __init__(self, folder: NodeFolder, config: Config, task: asyncio.Task[None]) -> None:
-        self.config = config
-        self.task = task
-        self.genesis: Genesis = read_genesis(config)
-        self.institution: Wallet = load(
-            folder.path / "institution.wallet", read_secret(folder.path / cluster.PASSPHRASE_FILE)
-        )
-
-    def session(self, rpc: RpcClient) -> Session:
-        return Session(rpc, self.genesis, self.institution)
-
-
-@asynccontextmanager
-async def started(folder: NodeFolder) -> AsyncIterator[tuple[Running, RpcClient]]:
-    config = folder.config()
-    config.ports_path.unlink(missing_ok=True)
-    stop = asyncio.Event()
-    task = asyncio.create_task(run_node(config, stop))
-    try:
-        await until(lambda: config.ports_path.exists() or task.done())
-        if task.done():
-            await task
-        async with RpcClient(folder.url(), folder.token()) as rpc:
-            yield Running(folder, config, task), rpc
-    finally:
-        stop.set()
-        await asyncio.wait_for(task, 20)
 
 
 def tip_of(config: Config) -> tuple[int, bytes]:

@@ -7,15 +7,15 @@ import pytest
 from consilium.appkit.cli.idempotency_entry import Kept
 from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
-from consilium.applications.claims.tests import test_store as claims
+from consilium.applications.claims.tests import store_fixtures as claims
 from consilium.applications.prescription.database.schema import DRAFTS
-from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.aggregations import AggregationTables
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.questions.database.values import SavedRound, UsedRow
-from consilium.applications.questions.tests import test_store as questions
+from consilium.applications.questions.tests import store_fixtures as questions
 from consilium.applications.rewards.database.schema import SCHEMA as REWARDS
-from consilium.applications.trials.tests import test_store as trials
+from consilium.applications.trials.tests import store_fixtures as trials
 
 pytestmark = pytest.mark.integration
 

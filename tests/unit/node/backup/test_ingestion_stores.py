@@ -8,7 +8,14 @@ from consilium.ingest.matching.journal import IntakeJournal
 from consilium.ingest.review.items import Decision, State
 from consilium.ingest.review.store import ReviewQueue
 from consilium.ledger.errors import Refused
-from tests.unit.ingest.review.test_review_store import INES, NORA, enrol, finding, number, stored_originals
+from tests.unit.ingest.review.review_store_fixtures import (
+    INES,
+    NORA,
+    enrol,
+    finding,
+    number,
+    stored_originals,
+)
 
 pytestmark = pytest.mark.integration
 

@@ -66,6 +66,7 @@ from consilium.testkit.memory.chain import (
     until,
 )
 from consilium.testkit.memory.service import running
+from tests.unit.node.consensus.driver_fixtures import vote
 from tests.unit.node.hosting import scripted
 
 
@@ -78,11 +79,6 @@ def admit(node: HostedNode, count: int = 1) -> list[bytes]:
         ids.append(one.id)
     node.driver.work_arrived()
     return ids
-
-
-def vote(four: ChainHarness, height: int = 1, sender: int = 1) -> MessageReceived:
-    message = sign_prepare(four.keys[sender], four.chain_id, height, 0, bytes(32))
-    return MessageReceived(verify_message(message, four.chain_id, four.validators))
 
 
 # --- a chain of one validator ---------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from consilium.ledger.errors import InvariantBroken
 from consilium.node.consensus import inbox as inboxes
 from consilium.node.consensus.inbox import Delivery, Inbox
 from consilium.testkit.memory.chain import ChainHarness
-from tests.unit.node.consensus.test_driver import vote
+from tests.unit.node.consensus.driver_fixtures import vote
 
 WAIT_S = 10.0
 

@@ -16,7 +16,7 @@ from consilium.node.consensus import joining as joinings
 from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.joining import Joining
 from consilium.testkit.memory.chain import ChainHarness, FakeSynchroniser, some, until
-from tests.unit.node.consensus.test_membership import decide
+from tests.unit.node.consensus.membership_fixtures import decide
 
 CANDIDATE = SigningKey(some("candidate", 32))
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from consilium.config.loader import Config
 from consilium.contracts.network import ballot
 from consilium.node.consensus.member_names import voted_ever, voted_now
-from tests.unit.contracts.network.test_governance import B, C
+from tests.unit.contracts.network.governance_fixtures import B, C
 from tests.unit.node.membership.invitations.conftest import host as host, invited
-from tests.unit.node.membership.invitations.test_handler import Table, said
+from tests.unit.node.membership.invitations.handler_fixtures import Table, said
 
 
 async def test_a_member_is_called_as_the_others_read_before_they_voted(tmp_path: Path, host: Config) -> None:

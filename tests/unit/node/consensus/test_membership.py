@@ -7,17 +7,13 @@ from consilium.config.sections import Peer
 from consilium.contracts.network import ballot
 from consilium.contracts.network.ballot import (
     AddValidator,
-    Propose,
     RemoveValidator,
 )
-from consilium.contracts.registry import operation
-from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
-from consilium.ledger.transaction import Operation
-from consilium.node.consensus.executor import Executor
 from consilium.node.consensus.membership import may_change_members, members
 from consilium.p2p.mesh import Address
 from consilium.testkit.memory.chain import ChainHarness, some
+from tests.unit.node.consensus.membership_fixtures import decide, propose
 
 CANDIDATE = SigningKey(some("candidate", 32))
 SEED = SigningKey(some("a configured seed", 32))
@@ -25,19 +21,6 @@ SEED = SigningKey(some("a configured seed", 32))
 
 def peer(key: bytes, port: int = 7) -> Peer:
     return Peer(key=Hex32(key), address=f"127.0.0.1:{port}", name="peer")
-
-
-def propose(label: str, change: ballot.Change) -> Operation:
-    return operation("governance.propose", Propose(some(label), change))
-
-
-def decide(harness: ChainHarness, executor: Executor, label: str, change: ballot.Change) -> None:
-    """Institution 0 proposes, and as many more as are needed approve."""
-    first, *rest = harness.wallets
-    leaf = harness.act(executor, first, propose(label, change), certify=False)
-    vote = operation("governance.vote", ballot.Vote(some(label), True))
-    while codec.decode(leaf.results[0], ballot.VoteCounted, 256).outcome == "open":
-        leaf = harness.act(executor, rest.pop(0), vote, certify=False)
 
 
 def test_validators_and_configured_peers() -> None:

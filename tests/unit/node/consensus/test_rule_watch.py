@@ -10,26 +10,13 @@ from consilium.appkit import plugins
 from consilium.contracts.network import rules
 from consilium.contracts.network.rules import Equipped, SwitchRules
 from consilium.contracts.registry import Rulebook
-from consilium.ledger import codec
-from consilium.ledger.transaction import Operation
 from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS, RuleWatch
 from consilium.testkit.contracts import NORTH, ContractHarness
-from tests.unit.contracts.network.test_rules import KEYS, noting
+from tests.unit.contracts.network.rules_fixtures import KEYS, noting
+from tests.unit.node.consensus.rule_watch_fixtures import Speaker
 
 KEY = NORTH.key.public
 WEEK_MS = 7 * 24 * 60 * 60 * 1000
-
-
-class Speaker:
-    """Puts what the node says on the ledger."""
-
-    def __init__(self, world: ContractHarness) -> None:
-        self.world = world
-        self.said: list[Operation] = []
-
-    async def submit(self, operation: Operation) -> str:
-        self.said.append(operation)
-        return self.world.leaf(NORTH, codec.decode(operation.body, Equipped, 1_024)).code
 
 
 def watch(world: ContractHarness, *known: Any) -> tuple[RuleWatch, Speaker, list[int]]:

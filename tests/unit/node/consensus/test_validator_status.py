@@ -8,7 +8,7 @@ from typing import Any
 from consilium.contracts.network.ballot import AddValidator, RemoveValidator
 from consilium.node.consensus.validator_status import ValidatorStatusTracker
 from consilium.testkit import contracts as w
-from tests.unit.contracts.network.test_governance import NEW_NODE, A, B, C, Council, D
+from tests.unit.contracts.network.governance_fixtures import NEW_NODE, A, B, C, Council, D
 
 
 def of(council: Council, key: bytes, *, validates: bool = True) -> ValidatorStatusTracker:

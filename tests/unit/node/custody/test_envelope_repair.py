@@ -4,28 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Any
 
 import pytest
 
 from consilium.client.crypto.envelope import envelope_digest
 from consilium.contracts.erasure import erasure_types
-from consilium.contracts.network import ballot, rules
+from consilium.contracts.network import ballot
 from consilium.contracts.people import identity
-from consilium.contracts.records import records
 from consilium.ledger import codec
 from consilium.node.custody import envelope_repair, envelope_transfer, replication, verification
-from consilium.node.custody.durability import Durability
 from consilium.node.custody.envelope_transfer import ANSWERS_HOLDINGS
 from consilium.node.custody.read_repair import ReportingEnvelopes
 from consilium.storage import schema
-from consilium.testkit.contracts import NORTH, ContractHarness
-from tests.unit.node.custody.test_replication import (
+from tests.unit.node.custody.envelope_repair_fixtures import at_version, chain as chain, durability, record
+from tests.unit.node.custody.replication_fixtures import (
     COMPARTMENT,
     ERASURE,
     INSTITUTIONS,
     PATIENT,
-    VALIDATORS,
     Chain,
     Node,
     rounds,
@@ -33,32 +29,8 @@ from tests.unit.node.custody.test_replication import (
 )
 
 
-def record(number: int) -> bytes:
-    return number.to_bytes(16, "big")
-
-
 def envelope(number: int) -> bytes:
     return b"envelope %d" % number
-
-
-@pytest.fixture
-def chain() -> Chain:
-    """Institutions 0, 1 and 2 are custodians, and 1 is the author."""
-    chain = Chain()
-    chain.place(INSTITUTIONS[:3], 2)
-    member = identity.IDENTITIES.get(ContractHarness().populate().state, NORTH.id)
-    assert member is not None
-    chain._values |= {identity.IDENTITIES.key(one): codec.encode(member) for one in INSTITUTIONS}
-    chain._values[records.BUNDLES.key(INSTITUTIONS[1], b"b" * 16)] = codec.encode(
-        records.Bundle(PATIENT, 1, 1, b"")
-    )
-    at_version(chain, 5)
-    return chain
-
-
-def at_version(chain: Chain, version: int) -> None:
-    switches = rules.Switches([rules.Switched(rules.SHARED, version, 0, True)], [])
-    chain._values[rules.SWITCHES.key()] = codec.encode(switches)
 
 
 @pytest.fixture
@@ -262,10 +234,6 @@ async def test_a_failed_read_starts_the_repair_without_a_pass(chain: Chain, node
     await custodian.replicator._catch_up()
     await custodian.replicator.repair.drain()
     assert custodian.vault.has(digest)
-
-
-def durability(chain: Any, node: Node, place: int) -> Durability:
-    return Durability(INSTITUTIONS[place], chain, lambda: VALIDATORS, node.replicator)
 
 
 async def test_a_record_is_durable_only_while_three_custodians_hold_envelope_and_share(

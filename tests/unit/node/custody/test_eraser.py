@@ -27,7 +27,8 @@ from consilium.node.stores import disk
 from consilium.storage.kv import MemoryKV
 from consilium.storage.scrubbing import unscrubbed
 from consilium.storage.vault.anchors import AnchoredInState
-from tests.unit.node.custody.test_replication import (
+from tests.unit.node.custody.eraser_fixtures import of_patient, of_record
+from tests.unit.node.custody.replication_fixtures import (
     COMPARTMENT,
     ERASURE,
     KEYS,
@@ -51,17 +52,8 @@ def nodes(chain: Chain) -> list[Node]:
     return [Node(net, place, chain) for place in range(4)]
 
 
-def of_record(number: int, envelope: bytes) -> erasure_types.Erased:
-    identifier = number.to_bytes(16, "big")
-    return erasure_types.Erased(ERASURE, PATIENT, [identifier], [envelope_digest(envelope)], None, None)
-
-
 def of_compartment(epoch: int = 0) -> erasure_types.Erased:
     return erasure_types.Erased(ERASURE, PATIENT, None, [], COMPARTMENT, epoch)
-
-
-def of_patient() -> erasure_types.Erased:
-    return erasure_types.Erased(ERASURE, PATIENT, None, [], None, None)
 
 
 def guarded(node: Node, chain: Chain) -> GuardedVault:

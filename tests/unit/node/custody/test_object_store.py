@@ -16,9 +16,13 @@ from consilium.storage.vault import object_client
 from consilium.storage.vault.object_store import Bucket, BucketAddress
 from consilium.storage.vault.s3 import S3Vault, name_of
 from tests.s3_mock import Store, s3_mock
-from tests.unit.node.custody.test_envelope_repair import chain as replicated, durability, record  # noqa: F401
-from tests.unit.node.custody.test_eraser import of_patient, of_record, rounds
-from tests.unit.node.custody.test_replication import COMPARTMENT, ERASURE, Chain, Node, sealed
+from tests.unit.node.custody.envelope_repair_fixtures import (
+    chain as replicated,  # noqa: F401
+    durability,
+    record,
+)
+from tests.unit.node.custody.eraser_fixtures import of_patient, of_record
+from tests.unit.node.custody.replication_fixtures import COMPARTMENT, ERASURE, Chain, Node, rounds, sealed
 
 pytestmark = pytest.mark.integration
 

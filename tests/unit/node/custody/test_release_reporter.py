@@ -25,10 +25,10 @@ from consilium.node.custody.release_reporter import (
     ReleaseReporter,
 )
 from consilium.node.rpc.status import UNTOLD_LONG_MS
-from consilium.node.services.submitter import Submitter
 from consilium.storage.kv import MemoryKV
 from consilium.storage.releases import ReleaseJournal, ReleaseKey, ReleaseNote
 from consilium.testkit.memory.network import MemoryNetwork, empty_network
+from tests.unit.node.custody.release_reporter_fixtures import submitter_of
 
 
 class Ear:
@@ -166,17 +166,6 @@ async def read(care: MemoryNetwork) -> access.Asked:
     asked = await access.request(care.south, "TREAT", record_ids=imported.records)
     await access.fetch(care.south, asked, care.rpc)  # type: ignore[arg-type]
     return asked
-
-
-def submitter_of(care: MemoryNetwork) -> Submitter:
-    store = care.node.executor.store
-    return Submitter(
-        care.harness.wallets[0],
-        care.harness.chain_id,
-        care.service,
-        lambda: store.tip.time_ms,
-        care.node.clock.now_ms,
-    )
 
 
 async def test_a_release_reaches_the_ledger_and_says_it_twice_without_harm(care: MemoryNetwork) -> None:

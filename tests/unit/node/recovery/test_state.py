@@ -8,7 +8,7 @@ from consilium.node.recovery import requests
 from consilium.node.recovery.startup import resume_vote_log
 from consilium.node.recovery.state import EMPTY, FILE, Consent, RecoveryFile, RecoveryState
 from tests.unit.consensus.parts import BLOCK
-from tests.unit.consensus.test_recovery import PLAN, certificate, plan_of
+from tests.unit.consensus.recovery_fixtures import PLAN, certificate, plan_of
 
 
 class Keeper(list):

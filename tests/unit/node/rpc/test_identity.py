@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import msgspec
@@ -23,37 +22,13 @@ from consilium.contracts.people.sessions import (
     SESSIONS,
     Sessions,
 )
-from consilium.ledger import codec
 from consilium.ledger.crypto import SigningKey
-from consilium.node.metrics.registry import Metrics
-from consilium.node.rpc.dispatch import (
-    Caller,
-    Dispatcher,
-)
-from consilium.node.rpc.methods import METHODS
-from tests.unit.node.fake_node import GENESIS, FakeNode
+from tests.unit.node.fake_node import GENESIS
+from tests.unit.node.rpc.identity_fixtures import Node, answered
 
 WHO = bytes(range(16))
 LASTING, SHIFT, ENDED, GONE = (SigningKey(bytes([number]) * 32).public for number in (1, 2, 3, 4))
 DOCTOR = Identity("practitioner", "active", bytes(16), [LASTING], b"\x09" * 32, None, [], 1_700_000_000_000)
-
-
-class Node(FakeNode):
-    """Certified state is `kept`; its height grows after each of the first `moving` reads."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.kept: dict[bytes, bytes] = {}
-        self.height, self.moving = 20, 0
-
-    def put(self, key: bytes, value: codec.Wire) -> None:
-        self.kept[key] = codec.encode(value)
-
-    async def state(self, key: bytes) -> tuple[bytes | None, int]:
-        answer = self.kept.get(key), self.height
-        if self.moving:
-            self.moving, self.height = self.moving - 1, self.height + 1
-        return answer
 
 
 @pytest.fixture
@@ -70,21 +45,6 @@ def node() -> Node:
 
 async def resolve(node: Node, did: str) -> Any:
     return await answered(node, "identity.resolve", {"did": did})
-
-
-async def answered(node: Node, method: str, params: dict[str, Any]) -> Any:
-    dispatcher = Dispatcher(
-        node,
-        METHODS,
-        metrics=Metrics(),
-        in_flight_max=10,
-        batch_requests_max=10,
-        on_broken=lambda error: None,
-    )
-    body = {"jsonrpc": "2.0", "method": method, "params": params, "id": 1}
-    answer = await dispatcher.answer(json.dumps(body).encode(), Caller(privileged=False))
-    assert answer is not None
-    return json.loads(answer)
 
 
 async def test_an_identity_is_resolved_by_its_did_and_by_its_key(node: Node) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from consilium.contracts.records.records import RECORDS, Record
 from consilium.contracts.writing.writing import WRITTEN, Written
-from tests.unit.node.rpc.test_identity import Node, answered
+from tests.unit.node.rpc.identity_fixtures import Node, answered
 
 AUTHOR, BUNDLE = b"\x01" * 16, b"\x02" * 16
 

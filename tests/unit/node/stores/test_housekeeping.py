@@ -31,8 +31,8 @@ from consilium.node.stores.housekeeping import (
 )
 from consilium.storage.chain import ChainStore
 from consilium.storage.leveldb import LevelKV
-from tests.unit.storage.test_chain import Run
-from tests.unit.storage.test_pruning import STEP_MS
+from tests.unit.storage.chain_fixtures import Run
+from tests.unit.storage.pruning_fixtures import STEP_MS
 
 
 @pytest.fixture

@@ -29,7 +29,7 @@ from consilium.storage.leveldb import LevelKV
 from consilium.storage.migration import Batch, Kind, migrate
 from consilium.storage.shares import ShareVault
 from consilium.testkit.cluster import folder
-from tests.unit.storage.test_migration import as_format_2
+from tests.unit.storage.migration_fixtures import as_format_2
 
 pytestmark = pytest.mark.integration
 

@@ -22,7 +22,7 @@ from consilium.node.stores.disk import CHAIN_FOLDER, SYNCED_FOLDER, SYNCING_FOLD
 from consilium.node.sync.snapshots import Snapshots
 from consilium.testkit.cluster import folder
 from consilium.testkit.memory.chain import FakePeers, until
-from tests.unit.node.sync.test_state_sync import World
+from tests.unit.node.sync.state_sync_fixtures import World
 
 pytestmark = pytest.mark.integration
 

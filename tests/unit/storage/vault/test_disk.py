@@ -16,15 +16,7 @@ from consilium.storage.vault.disk import EnvelopeStore, Totals, Vault
 from consilium.storage.vault.port import PIECE_BYTES, check_all, is_whole
 from consilium.storage.vault.salvage import make_consistent
 from tests.folders import contents_of
-
-
-def digest_of(envelope: bytes) -> bytes:
-    return hashlib.sha256(b"test envelope" + envelope).digest()
-
-
-def entry(envelope: bytes) -> tuple[bytes, bytes]:
-    return digest_of(envelope), envelope
-
+from tests.unit.storage.vault.disk_fixtures import digest_of, entry
 
 FIRST, SECOND, THIRD = entry(b"first"), entry(b"the second"), entry(b"")
 

@@ -9,7 +9,7 @@ from consilium.applications.accounts.contract import currency_of
 from consilium.applications.accounts.tests.bank import fund
 from consilium.applications.prescription import client
 from consilium.applications.prescription.model import slip
-from consilium.applications.prescription.tests.test_client import given, town
+from consilium.applications.prescription.tests.client_fixtures import given, town
 from consilium.client.operations.identity.carrying import carry
 from consilium.client.transactions.atomic import as_one
 from consilium.testkit.contracts import some

@@ -23,7 +23,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.consensus.rule_watch import RuleWatch
 from consilium.testkit.contracts import DAY_MS, NORTH, PETRA, SOUTH, WEST, ContractHarness, actor, publishing
 from tests.unit.contracts.golden_care_cases import by
-from tests.unit.node.consensus.test_rule_watch import Speaker
+from tests.unit.node.consensus.rule_watch_fixtures import Speaker
 
 
 @pytest.mark.parametrize("operation", cases.EXPECTED)

@@ -19,7 +19,7 @@ from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply
 from consilium.applications.claims.model.nullifiers import marked
 from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, signed
-from consilium.applications.claims.tests.test_plan import bill, cover, line
+from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.client.session import Session
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS

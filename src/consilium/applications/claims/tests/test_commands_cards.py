@@ -8,7 +8,7 @@ import pytest
 
 from consilium.applications.claims.cli.cards import app
 from consilium.applications.claims.model import cards
-from consilium.applications.claims.tests.test_commands import Institution, files as files
+from consilium.applications.claims.tests.commands_fixtures import Institution, files as files
 from consilium.applications.claims.tests.town import PAT, PLAN, Town, covered
 
 pytestmark = pytest.mark.integration

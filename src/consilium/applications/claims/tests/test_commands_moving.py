@@ -17,7 +17,7 @@ from consilium.applications.claims.database.store import ClaimsDatabase, KnownCl
 from consilium.applications.claims.model.cards import Card
 from consilium.applications.claims.model.documents import Decided, Reply
 from consilium.applications.claims.model.private_data import BillText, CoverText, signed
-from consilium.applications.claims.tests.test_plan import bill, cover, line
+from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.client import wallet as wallets
 from consilium.client.wallet import Cost
 from consilium.testkit.memory.chain import START_MS, wallet_of

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from consilium.applications.claims.tests.resources import answer, answered, coded
-from consilium.applications.claims.tests.test_commands import (
+from consilium.applications.claims.tests.commands_fixtures import (
     IDS,
     LOOKING,
     PAYER,
@@ -17,6 +16,7 @@ from consilium.applications.claims.tests.test_commands import (
     files as files,
     write,
 )
+from consilium.applications.claims.tests.resources import answer, answered, coded
 from consilium.applications.claims.tests.town import (
     CLINIC,
     PLAN,

@@ -12,7 +12,7 @@ from consilium.applications.claims.database.store import KnownCover
 from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.documents import Bill, Insurance
 from consilium.applications.claims.model.private_data import CoverText
-from consilium.applications.claims.tests.test_plan import bill, cover, line
+from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
 from consilium.applications.claims.workflows import coverage_match
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused

@@ -17,6 +17,7 @@ from consilium.applications.claims.formats.fhir_details import details_of
 from consilium.applications.claims.model import reasons
 from consilium.applications.claims.model.private_data import BillText, DetailedBillText
 from consilium.applications.claims.model.service_marks import ServiceMarks
+from consilium.applications.claims.tests.duplicates_fixtures import EVERYTHING, HCPCS, OID, team
 from consilium.applications.claims.tests.resources import Json, coded, money, party, raw
 from consilium.applications.claims.tests.town import (
     CLINIC,
@@ -40,17 +41,7 @@ from consilium.ledger.errors import Refused
 from consilium.testkit.memory import chain
 from consilium.testkit.memory.network import network
 
-HCPCS = "https://www.cms.gov/Medicare/Coding/HCPCSReleaseCodeSets"
-OID = "urn:oid:2.16.840.1.113883.6.285"
 REVENUE = {"system": "https://www.nubc.org/CodeSystem/RevenueCodes", "code": "0510"}
-EVERYTHING = {
-    "form": 1,
-    "name": "Everything",
-    "version": 1,
-    "from": f"{TODAY.year - 1}-01-01",
-    "currency": "USD",
-    "services": [{"title": "Anything", "pays_percent": 100}],
-}
 TO_OTHER = {"cover": "cov2", "insurer": party("other")}
 
 
@@ -65,11 +56,6 @@ def period(start: str, end: str) -> Json:
 
 def tooth(number: str) -> Json:
     return line("D2140", bodySite=coded(number, "http://terminology.hl7.org/CodeSystem/ex-tooth"))
-
-
-def team(npi: str, role: str = "primary") -> Json:
-    provider = {"identifier": {"system": "http://hl7.org/fhir/sid/us-npi", "value": npi}}
-    return {"careTeam": [{"sequence": 1, "provider": provider, "role": coded(role)}]}
 
 
 def with_revenue(code: str) -> Json:

@@ -13,7 +13,7 @@ import pytest
 from consilium.applications.claims.model.adjudication import Plan, decide, used
 from consilium.applications.claims.model.documents import Cover
 from consilium.applications.claims.model.plans import examples
-from consilium.applications.claims.tests.test_plan import SERVICE, bill, cover, line
+from consilium.applications.claims.tests.plan_fixtures import SERVICE, bill, cover, line
 from consilium.applications.claims.workflows import eligibility
 from consilium.applications.claims.workflows.eligibility import Eligibility, Limit, Offer, judge
 from consilium.formats.fhir.strict_json import read_json

@@ -23,7 +23,7 @@ from consilium.applications.claims.model import totals as sums
 from consilium.applications.claims.model.adjudication import Plan, decide
 from consilium.applications.claims.model.documents import Bill, Decided, Paid, Remittance, Reply, same
 from consilium.applications.claims.model.plans import examples
-from consilium.applications.claims.tests.test_plan import DAY, any_plan, bill, bills, cover, line
+from consilium.applications.claims.tests.plan_fixtures import DAY, any_plan, bill, bills, cover, line
 from consilium.formats.fhir.strict_json import read_json
 from consilium.ingest.validation.structure import check_resource
 from tests.conftest import test_data as test_data

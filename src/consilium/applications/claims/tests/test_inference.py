@@ -25,8 +25,8 @@ from consilium.applications.claims import contract
 from consilium.applications.claims.model import nullifiers
 from consilium.applications.claims.model.cards import Card, ProviderView, _view
 from consilium.applications.claims.model.nullifiers import Proof, mark_of
+from consilium.applications.claims.tests.plan_fixtures import bill, line
 from consilium.applications.claims.tests.region import CLINICS, CODES, OPEN, PAYERS, Act, Region
-from consilium.applications.claims.tests.test_plan import bill, line
 from consilium.client.crypto import group
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS

@@ -14,17 +14,12 @@ from consilium.applications.claims.routes.edi.exchange import Exchange
 from consilium.applications.claims.routes.edi.interchanges import answer_file
 from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.tests import town as towns
-from consilium.applications.claims.tests.x12_messages import Billed, Person, claims
+from consilium.applications.claims.tests.intake_fixtures import ADA, VISIT, everyone
+from consilium.applications.claims.tests.x12_messages import claims
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import network
 
-ADA = Person("M-100", "Ada")
-VISIT = Billed("C-1", ADA, day=towns.TODAY)
 OTHER_PAYER = ("SBR*P*18*******CI", "AMT*D*90", "OI***Y***Y", ADA.named(), "NM1*PR*2*FIRST*****PI*55")
-
-
-async def everyone(patients):
-    return set(patients)
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consilium.applications.claims import client
 from consilium.applications.claims.model import archive
 from consilium.applications.claims.model.archive import Copy
+from consilium.applications.claims.tests.moving_fixtures import Move, bill, move as move, response
 from consilium.applications.claims.tests.resources import adjudication, item
-from consilium.applications.claims.tests.test_moving import Move, bill, move as move, response
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of

@@ -21,52 +21,22 @@ from consilium.applications.claims.model.adjudication import (
     last_day_to_bill,
     used,
 )
-from consilium.applications.claims.model.documents import Bill, Cover, Decided, Insurance, Line, Reply, same
+from consilium.applications.claims.model.documents import Bill, Decided, Line, Reply, same
 from consilium.applications.claims.model.plans import examples
 from consilium.applications.claims.model.totals import require_reply
-from consilium.applications.claims.tests.test_terms import plan
+from consilium.applications.claims.tests.plan_fixtures import (
+    DAY,
+    SERVICE,
+    any_plan,
+    bill,
+    bills,
+    cover,
+    line,
+    sums,
+)
+from consilium.applications.claims.tests.terms_fixtures import plan
 from consilium.ledger import codec
 from tests.conftest import test_data as test_data
-
-DAY = date(2026, 3, 2)
-SERVICE = "https://claims.example.org/service|"
-
-
-def line(service: str = "VISIT", net: int = 12_000, **other: Any) -> Line:
-    known: dict[str, Any] = {"number": 1, "service": (SERVICE + service,), "first_day": DAY, "net": net}
-    return Line(**known | other)
-
-
-def bill(*lines: Line, authorisations: tuple[str, ...] = (), **other: Any) -> Bill:
-    """A claim for these lines, numbered from 1."""
-    lines = tuple(msgspec.structs.replace(one, number=at) for at, one in enumerate(lines or (line(),), 1))
-    known: dict[str, Any] = {
-        "document": b"{}",
-        "names": ("Claim|c1",),
-        "numbers": (),
-        "use": "claim",
-        "patient": ("Patient|p",),
-        "provider": ("Organization|clinic",),
-        "payer": ("Organization|payer",),
-        "written": DAY,
-        "currency": "USD",
-        "lines": lines,
-        "total": sum(one.net for one in lines),
-        "insurance": (Insurance(coverage=("Coverage|1",), is_this=True, authorisations=authorisations),),
-    }
-    return Bill(**known | other)
-
-
-def cover(**other: Any) -> Cover:
-    known: dict[str, Any] = {
-        "document": b"{}",
-        "names": ("Coverage|1",),
-        "patient": ("Patient|p",),
-        "payer": ("Organization|payer",),
-        "first_day": date(2026, 1, 1),
-        "last_day": date(2026, 12, 31),
-    }
-    return Cover(**known | other)
 
 
 def whys(answer: Decided) -> list[str]:
@@ -257,41 +227,6 @@ def test_an_authorisation_is_granted_where_none_is_needed_and_else_once_it_was_r
 
 # --- for any plan and claim -----------------------------------------------------------------------------------------
 
-sums = st.integers(0, 100_000)
-codes = st.sampled_from(["s|1", "s|12", "s|2", "t|1", "t|3"])
-entries = st.fixed_dictionaries(
-    {"pays_percent": st.integers(1, 100)},
-    optional={
-        "copay_per_line": sums.map(lambda units: units // 100),
-        "price_per_unit": st.integers(1, 1_000),
-        "units_a_year": st.integers(1, 9),
-        "once_in_days": st.integers(1, 90),
-        "authorisation": st.booleans(),
-        "before_deductible": st.booleans(),
-    },
-)
-
-
-@st.composite
-def any_plan(draw: st.DrawFn) -> Plan:
-    marks = draw(st.lists(st.sampled_from(["s|1", "s|1*", "s|*", "t|1", "t|*"]), unique=True))
-    services = [draw(entries) | {"codes": [mark]} for mark in marks]
-    deductible = draw(st.integers(0, 500))
-    most = draw(st.none() | st.integers(deductible, 2_000))
-    other = {} if most is None else {"patient_pays_at_most": most}
-    return plan(*services, draw(entries), deductible=deductible, **other)
-
-
-lines = st.builds(
-    Line,
-    number=st.just(1),
-    service=st.lists(codes, min_size=1, max_size=2, unique=True).map(tuple),
-    first_day=st.dates(date(2026, 1, 1), date(2027, 2, 1)),
-    units=st.decimals("0.001", 12, places=3),
-    net=sums,
-)
-bills = st.lists(lines, min_size=1, max_size=5).map(lambda some: bill(*some, written=date(2027, 2, 1)))
-
 
 @pytest.mark.integration
 @given(any_plan(), st.lists(bills, min_size=1, max_size=4), st.randoms())
@@ -304,9 +239,9 @@ def test_sums_agree_and_everybody_finds_the_same(terms: Plan, claims: list[Bill]
         shuffled = chance.sample(before, len(before))
         turned = [msgspec.structs.replace(line, service=line.service[::-1]) for line in one.lines]
         assert decide(terms, cover(last_day=None), bill(*turned, written=one.written), shuffled) == reply
-        for line, answer in zip(one.lines, reply.lines, strict=True):
-            assert 0 <= answer.paid <= answer.allowed <= line.net
-            assert 0 <= answer.patient_pays <= line.net
+        for billed, answer in zip(one.lines, reply.lines, strict=True):
+            assert 0 <= answer.paid <= answer.allowed <= billed.net
+            assert 0 <= answer.patient_pays <= billed.net
             assert answer.denied or answer.paid + answer.patient_pays == answer.allowed
             assert answer.denied <= bool(answer.reasons)
         assert reply.paid == sum(answer.paid for answer in reply.lines)
@@ -324,9 +259,9 @@ def test_two_payers_pay_no_more_than_the_first_one_accepts(one: Plan, other: Pla
     first = decide(one, cover(last_day=None), asked)
     second = decide(other, cover(last_day=None), asked, earlier=[first])
     require_reply(asked, second, [first])
-    for line, before, after in zip(asked.lines, first.lines, second.lines, strict=True):
+    for billed, before, after in zip(asked.lines, first.lines, second.lines, strict=True):
         assert before.paid + after.paid + after.patient_pays <= (
-            line.net if before.denied else before.allowed
+            billed.net if before.denied else before.allowed
         )
 
 

@@ -16,7 +16,7 @@ from consilium.applications.claims.model import cards
 from consilium.applications.claims.model.documents import Paid, Remittance, Reply
 from consilium.applications.claims.model.nullifiers import marked
 from consilium.applications.claims.model.private_data import BillText, PaymentText, signed
-from consilium.applications.claims.tests.test_plan import bill, line
+from consilium.applications.claims.tests.plan_fixtures import bill, line
 from consilium.client.session import RefusedByLedger, Session, new_id
 from consilium.client.wallet import Wallet
 from consilium.testkit.local_cluster import LocalCluster

@@ -15,6 +15,7 @@ from consilium.applications.claims.formats.converter import convert
 from consilium.applications.claims.formats.fhir_patients import is_same_patient
 from consilium.applications.claims.model import totals
 from consilium.applications.claims.model.plan_terms import read as read_plan
+from consilium.applications.claims.tests.duplicates_fixtures import EVERYTHING, HCPCS, OID, team
 from consilium.applications.claims.tests.resources import (
     Json,
     adjudication,
@@ -27,7 +28,6 @@ from consilium.applications.claims.tests.resources import (
     raw,
     transfer,
 )
-from consilium.applications.claims.tests.test_duplicates import EVERYTHING, HCPCS, OID, team
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.mutations import ignored_fields

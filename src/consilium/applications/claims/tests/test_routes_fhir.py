@@ -9,48 +9,18 @@ import pytest
 import pytest_asyncio
 
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
-from consilium.applications.claims.tests.x12_messages import CPT, DAY, TODAY, Person
+from consilium.applications.claims.tests.routes_fhir_fixtures import NUMBERS, SUBMIT, claim, item
+from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Person
 from consilium.ingest.validation.structure import check_resource
 from consilium.testkit.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session"), pytest.mark.timeout(300)]
-
-SUBMIT = "/fhir/Claim/$submit"
-NUMBERS = "https://riverside.example/claims"
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def partners():
     async with LocalCluster(4) as cluster, partners_on(cluster) as found:
         yield found
-
-
-def item(code="99213", value=150, day=DAY):
-    return {
-        "sequence": 1,
-        "productOrService": {"coding": [{"system": CPT, "code": code}]},
-        "servicedDate": str(day),
-        "net": {"value": value, "currency": "USD"},
-    }
-
-
-def claim(card, number, *items, **elements):
-    return {
-        "resourceType": "Claim",
-        "identifier": [{"system": NUMBERS, "value": number}],
-        "status": "active",
-        "type": {
-            "coding": [{"system": "http://terminology.hl7.org/CodeSystem/claim-type", "code": "professional"}]
-        },
-        "use": "claim",
-        "patient": card["patient"],
-        "created": str(TODAY),
-        "provider": {"display": "Riverside Clinic"},
-        "priority": {"coding": [{"code": "normal"}]},
-        "insurance": [{"sequence": 1, "focal": True, "coverage": card["coverage"]}],
-        "item": list(items or [item()]),
-        **elements,
-    }
 
 
 def valid(reply):

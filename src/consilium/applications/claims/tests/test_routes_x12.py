@@ -17,7 +17,7 @@ from consilium.applications.claims.formats import x12
 from consilium.applications.claims.routes.edi.claims_in import IMMEDIATE_MAX
 from consilium.applications.claims.tests import x12_messages as messages
 from consilium.applications.claims.tests.gateways import APP, ok, partners_on
-from consilium.applications.claims.tests.test_routes_fhir import SUBMIT, claim as fhir_claim, item
+from consilium.applications.claims.tests.routes_fhir_fixtures import SUBMIT, claim as fhir_claim, item
 from consilium.applications.claims.tests.x12_messages import DAY, TODAY, Billed, Person, claims
 from consilium.contracts.access.consent import Provision
 from consilium.testkit.local_cluster import LocalCluster

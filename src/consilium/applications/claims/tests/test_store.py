@@ -1,60 +1,36 @@
 """The claims store on both engines: its queries, its encryption, erasure and the import of an earlier file."""
 
-import sqlite3
-from contextlib import closing
-
 import pytest
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from consilium.applications.claims.client import Unfinished
 from consilium.applications.claims.database.schema import SCHEMA
 from consilium.applications.claims.database.store import (
     BOOK_FILE,
     ClaimsDatabase,
-    ImportedHistory,
-    KnownClaim,
-    KnownCover,
-    KnownPayment,
 )
-from consilium.applications.claims.model.cards import Card
-from consilium.applications.claims.model.documents import Paid, Remittance, Reply
-from consilium.applications.claims.model.private_data import BillText, CoverText, PaymentText, SignedReply
-from consilium.applications.claims.tests.test_plan import bill, cover, line
-from consilium.client import Wallet
+from consilium.applications.claims.tests.store_fixtures import (
+    ADA,
+    ANSWERED,
+    BEA,
+    BILL,
+    CARD,
+    CLAIM,
+    CLINIC,
+    COVER,
+    DIGEST,
+    ENTRY,
+    HISTORY,
+    PAYER,
+    PAYMENT,
+    UNREAD,
+    write_earlier_file,
+)
 from consilium.database import backends
-from consilium.ledger.api import Refused, codec
+from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location
 
-ADA, BEA, CLINIC, PAYER = b"Ada's ledger id.", b"Bea's ledger id.", b"the clinic's id.", b"the payer's id.."
-CARD = Card(PAYER, b"\x80 a card secret.")
-COVER = KnownCover(
-    CARD,
-    CARD.at(Wallet.create("").point),
-    0,
-    CoverText(ADA, cover(document=b"Ada Lovelace", names=("Coverage|policy-77",)), None, CARD.point),
-)
-BILL = bill(
-    line("DIALYSIS"), document=b"renal failure", names=("Claim|c-1",), numbers=("urn:a|b|number-4711",)
-)
-REPLY = Reply(
-    document=b"approved", names=("Reply|r-1",), claim=(), outcome="granted", currency="USD", lines=()
-)
-CLAIM = KnownClaim(b"the claim's id..", CARD.look, CLINIC, PAYER, 0, BillText(BILL, ()), None)
-ANSWERED = CLAIM._replace(reply=SignedReply(CLAIM.id, REPLY, bytes(32), bytes(64)))
-REMITTANCE = Remittance(
-    document=b"wire transfer",
-    names=("Payment|p-1",),
-    payer=(),
-    currency="USD",
-    total=120,
-    parts=(Paid(claim=BILL.names, amount=120),),
-)
-PAYMENT = KnownPayment(b"the payment's id", PAYER, CLINIC, PaymentText(REMITTANCE), (CLAIM.id,))
-HISTORY = ImportedHistory(CARD.look, b"a previous payer", 5, b"earlier transplant")
-ENTRY = Unfinished(b"signed appeal", ())
-UNREAD, DIGEST = b"an unread claim.", b"the digest of the last response."
 CANARIES = (
     *(
         ADA,
@@ -70,21 +46,6 @@ CANARIES = (
     ),
     *(b"DIALYSIS", b"renal", b"number-4711", b"approved", b"wire transfer", b"transplant", b"signed appeal"),
 )
-EARLIER_TABLES = """
-CREATE TABLE owner (who BLOB PRIMARY KEY);
-CREATE TABLE names (kind TEXT, name TEXT, id BLOB, PRIMARY KEY (kind, name, id)) WITHOUT ROWID;
-CREATE TABLE covers (look BLOB PRIMARY KEY, payer BLOB, secret BLOB, own BLOB, point BLOB, version INTEGER, text BLOB);
-CREATE TABLE claims (id BLOB PRIMARY KEY, look BLOB, provider BLOB, payer BLOB, number INTEGER, text BLOB,
-    reply BLOB, taken INTEGER);
-CREATE TABLE stages (id BLOB PRIMARY KEY, state TEXT, appealed INTEGER, owed INTEGER, reply BLOB);
-CREATE TABLE unread (id BLOB PRIMARY KEY, code TEXT, why TEXT);
-CREATE TABLE payments (id BLOB PRIMARY KEY, payer BLOB, provider BLOB, text BLOB, taken INTEGER);
-CREATE TABLE parts (claim BLOB, payment BLOB, place INTEGER, amount INTEGER, PRIMARY KEY (claim, payment, place));
-CREATE TABLE waiting (thing BLOB PRIMARY KEY, act BLOB);
-CREATE TABLE moved (look BLOB, payer BLOB, made INTEGER, bundle BLOB, PRIMARY KEY (look, payer));
-CREATE TABLE seen (what TEXT PRIMARY KEY, cursor TEXT);
-PRAGMA user_version = 1;
-"""
 
 
 @pytest.fixture
@@ -102,27 +63,6 @@ async def fill(book):
     await book.keep_waiting(CLAIM.id, ENTRY)
     await book._write(lambda tables: tables.keep_stage(CLAIM.id, "paid", is_pending=False, reply=DIGEST))
     await book.keep_seen({}, {PAYMENT.id: [CLAIM.id]}, "7.0", {UNREAD: Refused("rpc.timeout", "late")}, ())
-
-
-def write_earlier_file(path):
-    view = COVER.view
-    rows = {
-        "owner": (PAYER,),
-        "names": ("own", "Coverage|local-9", CARD.look),
-        "covers": (view.look, PAYER, CARD.secret, view.own, view.point, 0, codec.encode(COVER.text)),
-        "claims": (*CLAIM[:5], codec.encode(CLAIM.text), codec.encode(ANSWERED.reply), 1),
-        "stages": (CLAIM.id, "paid", 0, 0, DIGEST),
-        "unread": (UNREAD, "rpc.timeout", "late"),
-        "payments": (*PAYMENT[:3], codec.encode(PAYMENT.text), 1),
-        "parts": (CLAIM.id, PAYMENT.id, 0, 120),
-        "waiting": (CLAIM.id, codec.encode(ENTRY)),
-        "moved": HISTORY,
-        "seen": ("claims", "7.0"),
-    }
-    with closing(sqlite3.connect(path)) as file, file:
-        file.executescript(EARLIER_TABLES)
-        for table, row in rows.items():
-            file.execute(f"INSERT INTO {table} VALUES ({', '.join('?' * len(row))})", row)
 
 
 @pytest.mark.parametrize("is_imported", [False, True])

@@ -15,8 +15,8 @@ from consilium.applications.claims.cli.tables import ClaimStatus
 from consilium.applications.claims.database.store import KnownClaim
 from consilium.applications.claims.model.documents import Reply
 from consilium.applications.claims.model.private_data import BillText, SignedReply
-from consilium.applications.claims.tests.test_plan import bill, line
-from consilium.applications.claims.tests.test_words import SENT_MS, state
+from consilium.applications.claims.tests.plan_fixtures import bill, line
+from consilium.applications.claims.tests.words_fixtures import SENT_MS, state
 from consilium.ledger.errors import Refused
 
 EVIL = "[red]Visit[/] \x1b]0;owned\x07\x1b[2J\u202egnp.exe"

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import re
 from datetime import date
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from consilium.applications.claims.model import plan_terms, plans
-from consilium.applications.claims.model.plan_terms import Period, Plan, read, version_for
+from consilium.applications.claims.model.plan_terms import Period, read, version_for
+from consilium.applications.claims.tests.terms_fixtures import plan
 from consilium.ledger.errors import Refused
 
 GOOD = """{
@@ -29,13 +28,6 @@ GOOD = """{
     {"title": "All others", "pays_percent": 0}
   ]
 }"""
-
-
-def plan(*services: dict[str, Any], **other: Any) -> Plan:
-    """A plan with these entries; without one it pays 80 percent of everything."""
-    known = {"form": 1, "name": "Example", "version": 1, "from": "2026-01-01", "currency": "USD"}
-    entries = [{"title": "Some", "pays_percent": 80} | one for one in services or ({},)]
-    return read(json.dumps(known | {"services": entries} | other).encode())
 
 
 def test_sums_are_minor_units_of_the_currency() -> None:

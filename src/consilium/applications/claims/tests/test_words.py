@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, date, datetime
+from datetime import date
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -14,36 +14,11 @@ from consilium.applications.claims.model import explanations
 from consilium.applications.claims.model.adjudication import decide, patient_pays
 from consilium.applications.claims.model.documents import Bill, Decided, Insurance, Reply
 from consilium.applications.claims.model.plans import examples
-from consilium.applications.claims.tests.test_plan import bill, cover, line
+from consilium.applications.claims.tests.plan_fixtures import bill, cover, line
+from consilium.applications.claims.tests.words_fixtures import SENT_MS, state
 from consilium.contracts.kernel.calendar import DAY_MS
 
-SENT_MS = int(datetime(2026, 3, 2, 15, tzinfo=UTC).timestamp() * 1000)
 PLAN = examples()["employer"]
-
-
-def state(now: str = "open", **other: Any) -> Claim:
-    """What the ledger says of a claim that was sent on 2 March."""
-    known: dict[str, Any] = {
-        "provider": b"c" * 16,
-        "payer": b"p" * 16,
-        "use": "claim",
-        "state": now,
-        "owed": False,
-        "key": b"k" * 32,
-        "text": b"t" * 32,
-        "reply": None,
-        "appeal": None,
-        "submitted_ms": SENT_MS,
-        "answer_by": SENT_MS + 30 * DAY_MS,
-        "appealed": None,
-        "lines": [],
-        "uses": [],
-        "granted": [],
-        "used": [],
-        "evidence": None,
-        "until_ms": SENT_MS + 400 * DAY_MS,
-    }
-    return Claim(**known | other)
 
 
 def told(asked: Bill, at: Claim, reply: Reply | None = None, days: int = 0, **other: Any) -> list[str]:

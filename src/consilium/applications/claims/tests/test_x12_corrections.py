@@ -13,7 +13,7 @@ from consilium.applications.claims.routes.edi.exchange import Exchange
 from consilium.applications.claims.routes.edi.interchanges import answer_file
 from consilium.applications.claims.routes.service import ClaimsService
 from consilium.applications.claims.tests import town as towns
-from consilium.applications.claims.tests.test_intake import ADA, VISIT, everyone
+from consilium.applications.claims.tests.intake_fixtures import ADA, VISIT, everyone
 from consilium.applications.claims.tests.x12_messages import claims, remittance
 from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import network

@@ -14,8 +14,8 @@ from consilium.appkit.cli import inputs, signing
 from consilium.applications.datasets import client
 from consilium.applications.datasets.cli.commands import app as commands
 from consilium.applications.datasets.tests.market import ASKED, OFFERED, Market, fund
-from consilium.applications.datasets.tests.test_views import VIEW, result
-from consilium.applications.datasets.tests.test_visas import ISSUER, PUBLIC, token
+from consilium.applications.datasets.tests.views_fixtures import VIEW, result
+from consilium.applications.datasets.tests.visas_fixtures import ISSUER, PUBLIC, token
 from consilium.client.operations.records import records
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS

@@ -9,33 +9,10 @@ from consilium.applications.datasets import client
 from consilium.applications.datasets.client import charts
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.tests.market import market
+from consilium.applications.datasets.tests.views_fixtures import PATHS, VIEW, result
 from consilium.client.operations.records import records
-from consilium.client.operations.records.records import Payload
 from consilium.ledger.errors import Refused
-from consilium.testkit.memory.network import HEADER, code_of
-
-PATHS = {
-    "key": "getResourceKey()",
-    "year": "effective",
-    "value": "value.ofType(Quantity).value",
-    "code": "code",
-}
-VIEW = {
-    "resource": "Observation",
-    "where": [{"path": "value.ofType(Quantity).value > 6.5"}],
-    "select": [{"column": [{"name": name, "path": path} for name, path in PATHS.items()]}],
-}
-
-
-def result(value):
-    code = {"coding": [{"code": "4548-4"}], "text": "HbA1c of Ada"}
-    observation = {
-        "resourceType": "Observation",
-        "id": "lab-17",
-        "code": code,
-        "effectiveDateTime": "2025-03-04",
-    }
-    return Payload(json.dumps(observation | {"valueQuantity": {"value": value}}).encode(), HEADER)
+from consilium.testkit.memory.network import code_of
 
 
 @pytest.mark.parametrize(

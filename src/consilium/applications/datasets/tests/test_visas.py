@@ -11,29 +11,16 @@ from typing import Any
 import pytest
 from joserfc import jwt
 from joserfc.errors import SecurityWarning
-from joserfc.jwk import ECKey, RSAKey
+from joserfc.jwk import RSAKey
 
 from consilium.applications.datasets.client import queries, researcher_checks
 from consilium.applications.datasets.formats import documents
 from consilium.applications.datasets.model import visa_requirements, visas
 from consilium.applications.datasets.model.visa_requirements import VisaRequirement
+from consilium.applications.datasets.tests.visas_fixtures import DAY_S, EC, ISSUER, NOW_S, PUBLIC, RSA, token
 from consilium.ledger.errors import Refused
 
-NOW_S = 1_800_000_000
-DAY_S = 86_400
-ISSUER = "https://login.example"
-RSA, EC = RSAKey.generate_key(2048, {"kid": "r"}), ECKey.generate_key("P-256", {"kid": "e"})
-PUBLIC = [one.as_dict(private=False) for one in (RSA, EC)]
 TRUSTED = {ISSUER: visas.issuer(ISSUER, PUBLIC)}
-
-
-def token(key: Any = RSA, alg: str = "RS256", **claims: Any) -> str:
-    said = {"type": "ResearcherStatus", "value": "v", "source": "https://uni.example", "by": "so"}
-    said |= {"asserted": claims.pop("asserted", NOW_S - DAY_S)}
-    body = {"iss": ISSUER, "sub": "r-101", "iat": NOW_S, "exp": NOW_S + DAY_S, visas.VISA: said, **claims}
-    return jwt.encode(
-        {"alg": alg, "kid": key.kid, "jku": "https://evil.example"}, body, key, algorithms=[alg]
-    )
 
 
 def verdict(signed: str) -> str:

@@ -10,14 +10,13 @@ from typing import Any
 
 import pytest
 
-from consilium.appkit.cli import signing
-from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.devices.cli.commands import app
 from consilium.applications.devices.cli.context import device_name
 from consilium.applications.devices.database import schema
 from consilium.applications.devices.database.store import DATABASE_FILE, DeviceDatabase
 from consilium.applications.devices.model.measurements import OXYGEN
-from consilium.applications.devices.tests.home import MINUTE_MS, bind, reading
+from consilium.applications.devices.tests.commands_fixtures import PETRA, here as here
+from consilium.applications.devices.tests.home import bind, reading
 from consilium.applications.devices.workflows.hub import Gateway
 from consilium.database import open_at
 from consilium.ledger.errors import Refused
@@ -25,19 +24,8 @@ from consilium.testkit.memory.chain import START_MS, wallet_of
 from consilium.testkit.memory.commands import MemoryNode
 from consilium.testkit.memory.network import MemoryNetwork
 
-PETRA = wallet_of("petra").identity.hex()
 NORTH = wallet_of("institution 0").identity.hex()
 RULE = "oxygen saturation below 90 %"
-
-
-@pytest.fixture(autouse=True)
-def here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    monkeypatch.setenv(PASSPHRASE_VARIABLE, "a sentence of words")
-    monkeypatch.setenv("TZ", "UTC")
-    monkeypatch.setattr(
-        signing, "wall_ms", lambda: START_MS + MINUTE_MS
-    )  # the network has a clock of its own
-    monkeypatch.chdir(tmp_path)
 
 
 def begin_anew() -> None:

@@ -9,8 +9,8 @@ from consilium.applications.devices.database import alerts
 from consilium.applications.devices.formats import readers
 from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.tests.exports import dexcom
+from consilium.applications.devices.tests.file_import_fixtures import imported, watch
 from consilium.applications.devices.tests.home import home
-from consilium.applications.devices.tests.test_file_import import imported, watch
 from consilium.ledger.errors import Refused
 
 CUFF = "Date,Time,{} (mmHg),{} (mmHg),Pulse (bpm)\n2026-03-14,{},195,125,70\n"

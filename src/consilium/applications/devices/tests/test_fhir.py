@@ -13,9 +13,9 @@ import pytest
 from consilium.applications.devices.formats.fhir import read_fhir
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.readings import DeviceFileContents, Reading
+from consilium.applications.devices.tests.fhir_fixtures import IEEE, clock, coded, observation
 from consilium.ledger.errors import Refused
 
-IEEE = "urn:iso:std:iso:11073:10101"
 NOON_MS = 1_772_452_800_000  # 2026-03-02T12:00:00Z
 GATEWAY = {
     "url": "http://hl7.org/fhir/StructureDefinition/observation-gatewayDevice",
@@ -25,29 +25,6 @@ BESIDE_CLOCK = {
     "url": "http://hl7.org/fhir/uv/phd/StructureDefinition/CoincidentTimeStampReference",
     "valueReference": {"reference": "Observation/clock"},
 }
-
-
-def coded(code: str, system: str = IEEE) -> dict[str, Any]:
-    return {"coding": [{"system": system, "code": code}]}
-
-
-def observation(code: str = "150456", **said: Any) -> dict[str, Any]:
-    """An oxygen saturation at noon, unless it says something else. None takes a member away."""
-    found = {
-        "resourceType": "Observation",
-        "status": "final",
-        "code": coded(code),
-        "subject": {"reference": "Patient/ada"},
-        "device": {"reference": "Device/oximeter"},
-        "effectiveDateTime": "2026-03-02T12:00:00Z",
-        "valueQuantity": {"value": 97, "code": "%"},
-    } | said
-    return {name: value for name, value in found.items() if value is not None}
-
-
-def clock(**said: Any) -> dict[str, Any]:
-    about: dict[str, Any] = {"id": "clock", "valueQuantity": None, "device": {"reference": "Device/hub"}}
-    return observation("67975", **about | {"subject": {"reference": "Device/oximeter"}} | said)
 
 
 def read(*resources: dict[str, Any], zone: str = "UTC") -> DeviceFileContents:

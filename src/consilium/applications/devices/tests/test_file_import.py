@@ -15,36 +15,20 @@ from consilium.applications.devices.model.alert_rules import read_rules
 from consilium.applications.devices.model.descriptions import measured
 from consilium.applications.devices.model.measurements import GLUCOSE
 from consilium.applications.devices.model.readings import Reading, Value
+from consilium.applications.devices.tests.commands_fixtures import PETRA, here as here
 from consilium.applications.devices.tests.exports import apple, archive, dexcom, libreview, record
+from consilium.applications.devices.tests.file_import_fixtures import BERLIN, DEVICE, imported, watch
 from consilium.applications.devices.tests.home import DAY_MS, HOUR_MS, MINUTE_MS, bind, clock, home, reading
-from consilium.applications.devices.tests.test_commands import PETRA, here as here
 from consilium.applications.devices.workflows import hub
-from consilium.applications.devices.workflows.file_import import take_path
 from consilium.applications.devices.workflows.listener import Tally, take_lines
 from consilium.client.operations.records import erasure
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.commands import MemoryNode
 
-DEVICE = ("serial|D1",)
-BERLIN = ZoneInfo("Europe/Berlin")
-
-
-async def imported(at, content):
-    path, tally = at.book.database.folder.parent / "export", Tally()
-    path.write_bytes(content if isinstance(content, bytes) else content.encode())
-    await take_path(at.gateway, path, BERLIN, DEVICE, tally)
-    return dict(tally.verdicts)
-
 
 def stored(book, who):
     return book.ask(lambda one: readings(one, assignments.person_of(one, who), 0, 2**62))
-
-
-async def watch(at, rule):
-    plan = alerts.Plan("plan", b"the plan's id...", b"salt", rule, [at.owner.who], 15)
-    await at.book.change(lambda one: alerts.keep_plan(one, plan))
-    await at.book.change(lambda one: alerts.watch(one, at.care.petra.identity, plan.name, 0))
 
 
 def test_the_commands_read_an_export_in_the_device_s_zone(tmp_path):

@@ -11,8 +11,8 @@ import pytest
 from consilium.applications.devices.formats.hub_messages import read_line
 from consilium.applications.devices.formats.readers import read, report_unstored
 from consilium.applications.devices.tests.exports import LIBRE_HEADER, apple, dexcom
-from consilium.applications.devices.tests.test_fhir import observation
-from consilium.applications.devices.tests.test_open_mhealth import GLUCOSE, HEADER
+from consilium.applications.devices.tests.fhir_fixtures import observation
+from consilium.applications.devices.tests.open_mhealth_fixtures import GLUCOSE, HEADER
 from consilium.testkit.mutations import ignored_fields
 
 

@@ -11,15 +11,8 @@ import pytest
 from consilium.applications.devices.formats.open_mhealth import read_open_mhealth
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.measurements import kind_of
+from consilium.applications.devices.tests.open_mhealth_fixtures import GLUCOSE, HEADER, NOON
 from consilium.ledger.errors import Refused
-
-NOON = {"date_time": "2026-03-02T12:00:00Z"}
-GLUCOSE = {"blood_glucose": {"value": 95, "unit": "mg/dL"}, "effective_time_frame": NOON}
-HEADER = {
-    "id": "one",
-    "creation_date_time": "2026-03-02T12:01:00Z",
-    "schema_id": {"namespace": "omh", "name": "blood-glucose", "version": "3.0"},
-}
 
 
 def read(value: Any, schema: str = "") -> Any:

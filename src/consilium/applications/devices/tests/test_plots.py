@@ -15,7 +15,7 @@ from consilium.applications.devices.cli.plot_descriptions import Plot, describe_
 from consilium.applications.devices.cli.plots import DARK, LIGHT, draw
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.series import Series
-from consilium.applications.devices.tests.test_series import DAY_MS, MINUTE_MS, series
+from consilium.applications.devices.tests.series_fixtures import DAY_MS, MINUTE_MS, series
 from consilium.ledger.errors import Refused
 
 START_MS = 1_772_406_000_000  # 2026-03-02T00:00, Berlin

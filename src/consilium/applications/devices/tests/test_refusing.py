@@ -13,9 +13,9 @@ from consilium.applications.devices.formats.fhir_export import write_observation
 from consilium.applications.devices.formats.readers import read
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.series import overview, series_of
-from consilium.applications.devices.tests.test_fhir import clock, observation
-from consilium.applications.devices.tests.test_open_mhealth import GLUCOSE, HEADER
-from consilium.applications.devices.tests.test_tables import SAME
+from consilium.applications.devices.tests.fhir_fixtures import clock, observation
+from consilium.applications.devices.tests.open_mhealth_fixtures import GLUCOSE, HEADER
+from consilium.applications.devices.tests.tables_fixtures import SAME
 from consilium.ledger.errors import Refused
 
 BERLIN = ZoneInfo("Europe/Berlin")

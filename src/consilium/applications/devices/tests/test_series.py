@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from zoneinfo import ZoneInfo
@@ -14,7 +14,6 @@ from hypothesis import given, strategies as st
 
 from consilium.applications.devices.model import measurements
 from consilium.applications.devices.model.billing_codes import payable, payable_days
-from consilium.applications.devices.model.measurements import MeasurementType
 from consilium.applications.devices.model.pulse import pulse_of
 from consilium.applications.devices.model.readings import Reading, Value
 from consilium.applications.devices.model.series import (
@@ -26,10 +25,9 @@ from consilium.applications.devices.model.series import (
     series_of,
     shares,
 )
+from consilium.applications.devices.tests.series_fixtures import DAY_MS, MINUTE_MS, series
 
 NOON_MS = 1_772_452_800_000  # 2026-03-02T12:00:00Z
-MINUTE_MS = 60_000
-DAY_MS = 86_400_000
 
 
 def reading(
@@ -42,12 +40,6 @@ def reading(
         bound=bound,
     )
     return Reading(**{"device": (), "taken_ms": NOON_MS + after_ms, "values": (value,)} | said)
-
-
-def series(
-    times_ms: Iterable[int], numbers: Iterable[float], kind: MeasurementType = measurements.SYSTOLIC
-) -> Series:
-    return Series(kind, kind.scale.usual, list(times_ms), [Decimal(f"{one:.3f}") for one in numbers])
 
 
 def test_a_series_is_in_the_order_of_time_and_in_one_unit() -> None:

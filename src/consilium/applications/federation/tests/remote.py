@@ -19,7 +19,7 @@ from consilium.ledger.receipt_format import StateStatement
 from consilium.ledger.validators import Validator, ValidatorSet
 from consilium.node.stores.receipts import sealing_of, set_change
 from consilium.testkit.contracts import DAY_MS, DORA, NORTH, SOUTH, WEST, Actor, ContractHarness, actor, some
-from tests.unit.ledger.test_proofs_golden import Nodes
+from tests.unit.ledger.proofs_golden_fixtures import Nodes
 
 CHAIN_ID = some("remote chain", 32)
 LICENCE = some("remote licence")

@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from consilium.appkit import DemoSite, utc_now
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.prescription.demo.alerts import ALLERGIC_PATIENT
-from consilium.applications.prescription.tests.test_fhir import bundle, raw, request
+from consilium.applications.prescription.tests.fhir_fixtures import bundle, raw, request
 from consilium.cli.main import app
 from consilium.client import wallet as wallets
 from tests.cluster.application_gateway import LOCAL_POLL

@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 
 from consilium.applications.prescription.formats import converter, orders
-from consilium.applications.prescription.tests.test_fhir import bundle, dispense, raw, request, supply
+from consilium.applications.prescription.tests.fhir_fixtures import bundle, dispense, raw, request, supply
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.mutations import ignored_fields

@@ -14,9 +14,9 @@ from consilium.applications.prescription.formats import fhir, orders
 from consilium.applications.prescription.model import checks, slip as slips
 from consilium.applications.prescription.model.document import Note, Text
 from consilium.applications.prescription.model.limits import limits_of, rules_of
-from consilium.applications.prescription.tests import test_commands as commands, test_slip_store
-from consilium.applications.prescription.tests.test_client import town
-from consilium.applications.prescription.tests.test_fhir import RX, dispense, raw, request
+from consilium.applications.prescription.tests import commands_fixtures as commands, slip_store_fixtures
+from consilium.applications.prescription.tests.client_fixtures import town
+from consilium.applications.prescription.tests.fhir_fixtures import RX, dispense, raw, request
 from consilium.applications.prescription.workflows import status_text
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipStore
@@ -24,7 +24,7 @@ from consilium.formats import strict
 from consilium.formats.terminology import Drug, DrugTable, Tables
 from consilium.ledger.errors import Refused
 
-files, location = commands.files, test_slip_store.location
+files, location = commands.files, slip_store_fixtures.location
 RXNORM = "http://www.nlm.nih.gov/research/umls/rxnorm"
 US = {"profile": ["http://hl7.org/fhir/us/core/StructureDefinition/us-core-medicationrequest"]}
 PZN, SNOMED = "http://fhir.de/CodeSystem/ifa/pzn", "http://snomed.info/sct"

@@ -12,8 +12,8 @@ import pytest
 from consilium.applications.prescription import client
 from consilium.applications.prescription.formats import fhir
 from consilium.applications.prescription.model.limits import limits_of, rules_of
-from consilium.applications.prescription.tests.test_client import Town, town
-from consilium.applications.prescription.tests.test_fhir import dispense, raw, request
+from consilium.applications.prescription.tests.client_fixtures import Town, town
+from consilium.applications.prescription.tests.fhir_fixtures import dispense, raw, request
 from consilium.applications.prescription.workflows import fhir_export
 from consilium.client.wallet.did_document import IDENTITY_SYSTEM
 from consilium.ledger.errors import Refused

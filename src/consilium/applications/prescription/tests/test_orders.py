@@ -14,9 +14,9 @@ from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.client import order_marks
 from consilium.applications.prescription.formats import fhir, orders, typed_orders
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.tests import test_commands as commands
-from consilium.applications.prescription.tests.test_client import given, said, town
-from consilium.applications.prescription.tests.test_fhir import RX, bundle, raw, request
+from consilium.applications.prescription.tests import commands_fixtures as commands
+from consilium.applications.prescription.tests.client_fixtures import given, said, town
+from consilium.applications.prescription.tests.fhir_fixtures import RX, bundle, raw, request
 from consilium.applications.prescription.workflows import status_text
 from consilium.testkit.memory.network import DAY_MS, later, staff
 

@@ -13,7 +13,7 @@ from consilium.applications.prescription import client
 from consilium.applications.prescription.client import submission
 from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.model.document import Text, sign_text
-from consilium.applications.prescription.tests.test_client import WRITTEN, given, town
+from consilium.applications.prescription.tests.client_fixtures import WRITTEN, given, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.applications.prescription.workflows.dispensing_point import DispensingPoint
 from consilium.applications.prescription.workflows.slip_store import SlipStore

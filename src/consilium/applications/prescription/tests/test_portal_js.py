@@ -13,7 +13,7 @@ import pytest
 from consilium.applications.prescription import client
 from consilium.applications.prescription.model import document, slip
 from consilium.applications.prescription.model.slip import Slip, View
-from consilium.applications.prescription.tests.test_client import given, town
+from consilium.applications.prescription.tests.client_fixtures import given, town
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from tests.web.conftest import (

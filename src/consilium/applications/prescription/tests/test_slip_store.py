@@ -10,32 +10,17 @@ from consilium.applications.prescription.database.schema import SCHEMA
 from consilium.applications.prescription.database.tables import SlipTables
 from consilium.applications.prescription.formats.slip_files import Kept, SlipFiles
 from consilium.applications.prescription.model import slip as slips
-from consilium.applications.prescription.model.last_seen import Seen
 from consilium.applications.prescription.privacy import PRIVACY
+from consilium.applications.prescription.tests.slip_store_fixtures import (
+    ADA,
+    CLAIMED,
+    PHARMACY,
+    location as location,
+)
 from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location
-
-ADA, PHARMACY = b"Ada's ledger id.", b"the pharmacy's id"
-CLAIMED = Seen(
-    state="claimed",
-    clinic="00",
-    pharmacy=PHARMACY.hex(),
-    from_ms=0,
-    until_ms=1,
-    last_day="2031-05-17",
-    seen_ms=0,
-    medicine="Methadone",
-    patient="Lovelace",
-)
-
-
-@pytest.fixture(params=["folder", "database"])
-def location(request, database, tmp_path):
-    return (
-        StoreLocation(tmp_path / "slips") if request.param == "folder" else store_location(database, "slips")
-    )
 
 
 async def test_an_institution_saves_the_view_under_the_letters_on_the_paper(location):

@@ -13,7 +13,7 @@ from consilium.applications.prescription import client
 from consilium.applications.prescription.model import permits, slip
 from consilium.applications.prescription.model.document import Text, sign_text
 from consilium.applications.prescription.routes import staff
-from consilium.applications.prescription.tests.test_client import Town, town
+from consilium.applications.prescription.tests.client_fixtures import Town, town
 from consilium.applications.prescription.workflows import prescribing
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused

@@ -9,7 +9,7 @@ import pytest
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
 from consilium.applications.recovery import client as recovery
 from consilium.applications.recovery.cli import app
-from consilium.applications.recovery.tests.test_client import quarter_day
+from consilium.applications.recovery.tests.client_fixtures import quarter_day
 from consilium.client import wallet as wallets
 from consilium.client.operations.consent import representation
 from consilium.client.operations.records import records

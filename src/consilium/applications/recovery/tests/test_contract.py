@@ -8,25 +8,17 @@ import pytest
 from consilium.applications.recovery import contract
 from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
+from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS, registry_with
 from consilium.contracts.kernel import settings
-from consilium.contracts.kernel.operation import Contract
 from consilium.contracts.people import (
     identity,
     representation,
 )
-from consilium.contracts.registry import CONTRACTS, Registry
 from consilium.ledger import codec
-from consilium.ledger.state import MemoryState
 from consilium.testkit import contracts as w
 from consilium.testkit.contracts import DAN, DORA, NORTH, PAUL, PETRA, SOUTH, ContractHarness
 from tests.unit.contracts import care
 from tests.unit.contracts.care import FRESH
-
-WAIT_MS = settings.veto_period_ms(MemoryState())
-
-
-def registry_with(version: Contract) -> Registry:
-    return Registry((*CONTRACTS, version))
 
 
 @pytest.fixture(params=[contract.CONTRACT, version_2.CONTRACT], ids=["version 1", "version 2"])

@@ -6,7 +6,7 @@ import pytest
 from consilium.applications.recovery import contract
 from consilium.applications.recovery.contract import version_2
 from consilium.applications.recovery.tests import cases
-from consilium.applications.recovery.tests.test_contract import WAIT_MS, registry_with
+from consilium.applications.recovery.tests.contract_fixtures import WAIT_MS, registry_with
 from consilium.contracts.people import identity, representation
 from consilium.contracts.records import records
 from consilium.testkit import contracts as w

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consilium.applications.recovery import client
-from consilium.applications.recovery.tests.test_client import proposed
+from consilium.applications.recovery.tests.client_fixtures import proposed
 from consilium.testkit.memory.network import network
 from tests.chain_observer import mentioning
 

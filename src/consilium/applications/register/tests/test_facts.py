@@ -8,13 +8,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
 
 from consilium.applications.register.client import queries
 from consilium.applications.register.formats import readers
 from consilium.applications.register.model import facts, registration
 from consilium.applications.register.model.facts import RecordedRegistration, Timing
+from consilium.applications.register.tests.facts_fixtures import in_a_browser, told
 from consilium.applications.register.tests.samples import (
     PAIN,
     SAID_MS,
@@ -22,7 +22,6 @@ from consilium.applications.register.tests.samples import (
     drawn,
     heard,
     made,
-    published,
     study,
 )
 from consilium.contracts.kernel.calendar import DAY_MS
@@ -156,16 +155,6 @@ def test_facts_are_the_same_whatever_the_order_of_hearing() -> None:
 
 
 # --- browsers ---------------------------------------------------------------------------------------------------------
-
-
-def in_a_browser(run_node: Callable[..., str], said: list[list[RecordedRegistration]]) -> list[Any]:
-    script = str(Path(__file__).with_name("facts.mjs"))
-    found: list[Any] = json.loads(run_node(script, given=json.dumps(list(map(published, said)))))
-    return found
-
-
-def told(said: list[RecordedRegistration]) -> Any:
-    return json.loads(msgspec.json.encode(facts.facts(said)))
 
 
 def test_browsers_find_the_same_facts(run_node: Callable[..., str]) -> None:

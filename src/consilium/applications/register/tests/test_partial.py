@@ -9,8 +9,8 @@ import pytest
 from consilium.applications.register import client
 from consilium.applications.register.formats import converter, readers
 from consilium.applications.register.model import facts, partial, registration, sponsors
+from consilium.applications.register.tests.facts_fixtures import in_a_browser, told
 from consilium.applications.register.tests.samples import PAIN, WALK, drawn, heard, made, study
-from consilium.applications.register.tests.test_facts import in_a_browser, told
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network

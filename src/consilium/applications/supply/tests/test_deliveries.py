@@ -26,7 +26,7 @@ from consilium.applications.supply.tests.market import (
     trade,
     wrong,
 )
-from consilium.applications.supply.tests.test_outside_goods import FOREIGN, SUPPLIER, asked, stock
+from consilium.applications.supply.tests.outside_goods_fixtures import FOREIGN, SUPPLIER, asked, stock
 from consilium.applications.supply.workflows import capture
 from consilium.applications.supply.workflows.event_rules import ReportedEvent
 from consilium.ledger.errors import Refused

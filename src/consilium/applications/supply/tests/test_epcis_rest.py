@@ -10,7 +10,7 @@ import pytest_asyncio
 from consilium.applications.supply import client
 from consilium.applications.supply.formats import documents
 from consilium.applications.supply.tests import market, papers
-from consilium.applications.supply.tests.test_export import valid_files
+from consilium.applications.supply.tests.export_fixtures import valid_files
 from consilium.contracts.kernel.calendar import DAY_MS
 from tests.cluster.application_gateway import gateway_of
 from tests.conftest import test_data as test_data

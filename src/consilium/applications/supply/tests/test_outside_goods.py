@@ -32,8 +32,8 @@ from consilium.applications.supply.tests.market import (
     trade,
     wrong,
 )
+from consilium.applications.supply.tests.outside_goods_fixtures import FOREIGN, SUPPLIER, asked, stock
 from consilium.applications.supply.workflows import inventory, recalls, typed_events
-from consilium.applications.supply.workflows.verify import verify
 from consilium.contracts.registry import CONTRACTS, Registry, operation
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
@@ -41,17 +41,7 @@ from consilium.ledger.execution import OperationContext
 from consilium.ledger.state import Overlay
 from consilium.testkit.contracts import NORTH, ContractHarness
 
-SUPPLIER = "9529990"
-FOREIGN = [pack(number, f"{SUPPLIER}.044444") for number in range(1, 4)]
 CARTON = pack(900, f"{SUPPLIER}.544444")
-
-
-async def asked(here, who, code):
-    return await verify(here.sessions[who], here.books[who], scanned(code))
-
-
-async def stock(here, who):
-    return output.stock(await inventory.rows(here.books[who])).value
 
 
 async def incoming(here, who):

@@ -14,8 +14,8 @@ from consilium.applications.trials import client
 from consilium.applications.trials.cli import queries, site
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.model import participant_key
-from consilium.applications.trials.tests.test_client import begun, enrolled
-from consilium.applications.trials.tests.test_odm import FILE
+from consilium.applications.trials.tests.client_fixtures import begun, enrolled
+from consilium.applications.trials.tests.odm_fixtures import FILE
 from consilium.client.wallet import Wallet
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode

@@ -10,8 +10,8 @@ import pytest
 from consilium.applications.trials.client import data_entry, data_import, results
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import odm, readers, redcap, spreadsheet
-from consilium.applications.trials.tests.test_client import enrolled, running
-from consilium.applications.trials.tests.test_odm import exported
+from consilium.applications.trials.tests.client_fixtures import enrolled, running
+from consilium.applications.trials.tests.odm_fixtures import exported
 from consilium.formats import strict
 from consilium.ledger.errors import Refused
 from consilium.testkit.mutations import ignored_fields

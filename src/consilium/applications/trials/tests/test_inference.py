@@ -8,7 +8,7 @@ from consilium.applications.trials import client
 from consilium.applications.trials.client import data_entry, emergency, queries
 from consilium.applications.trials.contract.trial import Apart
 from consilium.applications.trials.database.store import Person, SiteLog
-from consilium.applications.trials.tests.test_client import begun, enrolled, known_as
+from consilium.applications.trials.tests.client_fixtures import begun, enrolled, known_as
 from consilium.testkit.memory.network import DAY_MS, later, network
 
 SAID = ("Ada Example", "visit 1/pain", "sixty-two", "Dr Lee", "digits swapped", "overdose", "ada")

@@ -11,28 +11,10 @@ from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import odm
 from consilium.applications.trials.model import audit_trail
 from consilium.applications.trials.model.private_data import Entry
-from consilium.applications.trials.tests.test_client import begun, enrolled
+from consilium.applications.trials.tests.client_fixtures import begun, enrolled
+from consilium.applications.trials.tests.odm_fixtures import FILE, ITEM, WHO, WHY, exported
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import network
-
-ITEM = '<ItemData ItemOID="PAIN" Value="{}" TransactionType="{}"><AuditRecord>{}</AuditRecord></ItemData>'
-WHO = '<UserRef UserOID="lee"/><DateTimeStamp>2025-02-01T09:00:00+00:00</DateTimeStamp>'
-WHY = "<ReasonForChange>digits swapped &amp; read again</ReasonForChange>"
-
-
-def exported(*items: str) -> bytes:
-    inner = f'<ItemGroupData ItemGroupOID="IG">{"".join(items)}</ItemGroupData>'
-    form = (
-        f'<StudyEventData StudyEventOID="V" StudyEventRepeatKey="2"><FormData FormOID="F">{inner}</FormData>'
-    )
-    subject = f'<SubjectData SubjectKey="P01">{form}</StudyEventData></SubjectData>'
-    clinical = f'<ClinicalData StudyOID="S" MetaDataVersionOID="1">{subject}</ClinicalData>'
-    return f'<ODM xmlns="{odm.NAMESPACE}">{clinical}</ODM>'.encode()
-
-
-FILE = exported(
-    ITEM.format(62, "Insert", WHO), ITEM.format(26, "Update", WHO + WHY), ITEM.format(25, "Update", WHO)
-)
 
 
 async def test_a_file_is_taken_once_and_what_has_no_reason_is_told(tmp_path: Path) -> None:

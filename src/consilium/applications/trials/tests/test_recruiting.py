@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from datetime import date
 from pathlib import Path
 from typing import Any
 
@@ -15,39 +14,16 @@ from consilium.applications.trials.client import recruiting
 from consilium.applications.trials.contract import recruitment
 from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.model import eligibility, screening
-from consilium.applications.trials.tests.test_client import begun
+from consilium.applications.trials.tests.client_fixtures import begun
+from consilium.applications.trials.tests.recruiting_fixtures import TODAY, WANTED, chart, patient, raw
 from consilium.client import wallet as wallets
-from consilium.client.operations.consent import consent
-from consilium.client.operations.records import records
-from consilium.client.operations.records.records import Payload
-from consilium.client.session import Session
-from consilium.client.wallet import Cost, Wallet
+from consilium.client.wallet import Cost
 from consilium.config.simulated_clock import reach
 from consilium.formats.terminology import Matcher, Truth
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.chain import wallet_of
 from consilium.testkit.memory.commands import MemoryNode
-from consilium.testkit.memory.network import DAY_MS, HEADER, MemoryNetwork, code_of, network
-
-WANTED = {
-    "title": "Two medicines for asthma",
-    "who": {"diagnoses": "J45", "age": {"from": 18, "below": 65}, "sex": "F"},
-    "not": {"medicines": ["R03DC03"]},
-}
-TODAY = date(2026, 3, 1)
-
-
-def raw(**changed: object) -> bytes:
-    return json.dumps({**WANTED, **changed}).encode()
-
-
-def chart(*, code: str = "J45.9", born: str = "1984-03-02", medicine: str = "", **person: Any) -> list[Any]:
-    taken = {"coding": [{"code": medicine}]}
-    return [
-        {"resourceType": "Patient", "gender": "female", "birthDate": born, **person},
-        {"resourceType": "Condition", "code": {"coding": [{"code": code}], "text": "Asthma"}},
-        *([{"resourceType": "MedicationRequest", "medicationCodeableConcept": taken}] if medicine else []),
-    ]
+from consilium.testkit.memory.network import DAY_MS, code_of, network
 
 
 @pytest.mark.parametrize(
@@ -90,24 +66,6 @@ def test_criteria_are_read_as_people_write_them_or_refused_with_the_way_out() ->
         with pytest.raises(Refused, match=told) as refused:
             eligibility.read(given)
         assert refused.value.code == "trials.bad_criteria"
-
-
-async def patient(
-    care: MemoryNetwork, hospital: Session, said: list[Any], purpose: str | None = "HRESCH"
-) -> Session:
-    """Somebody with a chart, who lets the hospital ask about research."""
-    wallet = Wallet.create("somebody", "patient")
-    await records.enrol(hospital, "patient", wallet)
-    own = care.session(wallet)
-    await care.tick()
-    await records.open_compartments(own, wallet, care.north.identity, lambda _: None)
-    await records.import_records(
-        hospital, own.identity, [Payload(json.dumps(one).encode(), HEADER) for one in said]
-    )
-    if purpose:
-        await consent.grant(own, hospital.identity, [purpose], not_after_ms=consent.FOREVER)
-    await care.tick()
-    return own
 
 
 @pytest.mark.integration

@@ -9,8 +9,8 @@ from consilium.applications.trials.client import recruiting
 from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.formats import readers
 from consilium.applications.trials.model import eligibility, screening
-from consilium.applications.trials.tests.test_client import begun
-from consilium.applications.trials.tests.test_recruiting import TODAY, chart, patient, raw
+from consilium.applications.trials.tests.client_fixtures import begun
+from consilium.applications.trials.tests.recruiting_fixtures import TODAY, chart, patient, raw
 from consilium.formats import strict
 from consilium.formats.terminology import Drug, DrugTable, Matcher, Tables, Truth, ValueSet
 from consilium.ledger.errors import Refused

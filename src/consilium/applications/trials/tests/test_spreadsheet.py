@@ -11,7 +11,7 @@ from consilium.applications.trials.cli import parsers
 from consilium.applications.trials.client import data_entry, data_import, queries, results
 from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.formats import spreadsheet
-from consilium.applications.trials.tests.test_client import enrolled, running
+from consilium.applications.trials.tests.client_fixtures import enrolled, running
 from consilium.ledger.errors import Refused
 
 TABLE = "Participant;Visit;Größe;pain;by\r\nP01;visit 1;171,5;6;Dr Lee\r\n;;;;\r\nP02;visit 1;;5;\r\n"

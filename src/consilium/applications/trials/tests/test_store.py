@@ -1,37 +1,31 @@
 """A site's log on both engines: durability, locking, encryption, erasure and the import of an earlier file."""
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from consilium.appkit import plugins
 from consilium.applications.trials.database import store
 from consilium.applications.trials.database.schema import SCHEMA
-from consilium.applications.trials.database.store import Asked, Batch, Person, SiteLog
-from consilium.applications.trials.model.private_data import Entry
+from consilium.applications.trials.database.store import Person, SiteLog
 from consilium.applications.trials.privacy import PRIVACY
-from consilium.ledger.api import Refused, codec
+from consilium.applications.trials.tests.store_fixtures import (
+    ADA,
+    ASKED,
+    BATCH,
+    BEA,
+    PERSON,
+    WHO,
+    entry,
+    write_earlier_file,
+)
+from consilium.ledger.api import Refused
 from consilium.testkit.memory.network import code_of
 from tests.databases import leaked, store_location
-
-WHO, ADA, BEA = b"a participant id", b"Ada's ledger id.", b"Bea's ledger id."
-PERSON = Person(participant=WHO, name="Lovelace", of_age_ms=5)
-BATCH, ASKED = Batch(1, 1, b"sealed batch"), Asked(b"invitation", b"call", b"sealed letter", [BEA, ADA])
-
-
-def entry(number: int, of: int | None = None, reason: str = "") -> Entry:
-    return Entry(number, WHO, "back pain", str(number), of, reason, "Dr Lee", 1_700_000_000_000, bytes(16))
 
 
 @pytest.fixture
 def log(database):
     return store_location(database, "trials/south.book")
-
-
-def write_earlier_file(path):
-    lines = [{"person": PERSON}, {"entry": codec.encode(entry(1))}, {"batch": BATCH}, {"asked": ASKED}]
-    path.parent.mkdir(exist_ok=True)
-    path.write_bytes(b"".join(msgspec.json.encode(line) + b"\n" for line in lines) + b'{"entry":"abc')
 
 
 @pytest.mark.parametrize("source", ["commands", "first use", "migration"])

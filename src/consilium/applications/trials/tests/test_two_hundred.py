@@ -15,7 +15,7 @@ from consilium.applications.trials.client import data_entry, queries, results, u
 from consilium.applications.trials.database.store import SiteLog
 from consilium.applications.trials.formats import randomisation_file
 from consilium.applications.trials.model import audit_trail, participant_key
-from consilium.applications.trials.tests.test_client import OUTCOMES, begun, known_as
+from consilium.applications.trials.tests.client_fixtures import OUTCOMES, begun, known_as
 from consilium.testkit.memory.network import later, network
 
 PEOPLE = 200

@@ -26,8 +26,8 @@ from consilium.ledger.api import SigningKey
 from consilium.runtime.net.ports import LOOPBACK, reserve_port
 from consilium.testkit.local_cluster import LocalCluster
 from tests.cluster.application_gateway import LOCAL_POLL, Caller, Gateway, gateway_of
+from tests.cluster.database_faults_fixtures import acknowledgement
 from tests.cluster.desk import Desk
-from tests.cluster.test_database_faults import acknowledgement
 from tests.conformance.fixtures import node_tools as node_tools
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]

@@ -24,7 +24,7 @@ from consilium.applications.claims.workflows.sync import catch_up
 from consilium.applications.prescription import client as prescriptions
 from consilium.applications.prescription.formats import typed_orders as medicines
 from consilium.applications.prescription.model.document import Limits
-from consilium.applications.prescription.tests.test_client import WRITTEN, given
+from consilium.applications.prescription.tests.client_fixtures import WRITTEN, given
 from consilium.applications.supply import client as supply
 from consilium.applications.supply.cli import selling
 from consilium.applications.supply.database.store import InventoryDatabase as StockBook

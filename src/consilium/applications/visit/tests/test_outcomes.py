@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from consilium.applications.accounts import contract as money
@@ -12,27 +10,21 @@ from consilium.applications.visit import contract
 from consilium.applications.visit.contract import MINUTE_MS, Settle
 from consilium.applications.visit.tests import cases
 from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
+from consilium.applications.visit.tests.outcomes_fixtures import (
+    END_MS,
+    FEE,
+    PLEDGED_UNTIL_MS,
+    awaited,
+    free,
+    pledging,
+)
 from consilium.client.operations.identity import carried
 from consilium.contracts.kernel.earning import about_key
 from consilium.contracts.people.credentials import RevokeCredential
 from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, WEST, ContractHarness, some
 
-END_MS = cases.until_ms()
-FEE = 25_00
-PLEDGED_UNTIL_MS = contract.pledged_until_ms(END_MS)
 BOTH = ("patient", "clinician")
 EARNS_BY = about_key(cases.SLIP.key.public)
-
-
-def awaited() -> money.Awaited:
-    return money.Awaited(contract.OWED.name, SOUTH.id, VISIT)
-
-
-def pledging(world: ContractHarness) -> Any:
-    """Ada's voucher of 40 dollars waits with 25 of them."""
-    held = bank.giving().hold
-    bare = money.Pledge(held, SOUTH.id, FEE, awaited(), PLEDGED_UNTIL_MS, carried.UNSIGNED)
-    return cases.said(world, bank.VOUCHER, bare)
 
 
 def offered() -> ContractHarness:
@@ -63,12 +55,6 @@ def joined(world: ContractHarness, *sides: str) -> ContractHarness:
     for side in sides:
         world.ok(NORTH, joining(world, side))  # type: ignore[arg-type]
     return world
-
-
-def free(world: ContractHarness) -> int:
-    """What Ada can spend of her voucher, in cents."""
-    held = money.HOLDS.get(world.state, bank.giving().hold)
-    return 0 if held is None else money.free(held, world.time_ms)
 
 
 def collect(world: ContractHarness) -> str:

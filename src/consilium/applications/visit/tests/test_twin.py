@@ -13,7 +13,7 @@ from consilium.applications.visit import contract
 from consilium.applications.visit.contract import MINUTE_MS, Settle
 from consilium.applications.visit.tests import cases
 from consilium.applications.visit.tests.cases import BEGINS_MS, VISIT, joining
-from consilium.applications.visit.tests.test_outcomes import FEE, PLEDGED_UNTIL_MS, free, pledging
+from consilium.applications.visit.tests.outcomes_fixtures import FEE, PLEDGED_UNTIL_MS, free, pledging
 from consilium.testkit.contracts import DAY_MS, NORTH, SOUTH, ContractHarness
 
 pytestmark = pytest.mark.integration

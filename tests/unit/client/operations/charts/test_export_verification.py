@@ -15,9 +15,7 @@ import pytest
 
 from consilium import sdk
 from consilium.cli.records import import_report
-from consilium.client.continuations import counterpart
 from consilium.client.crypto import stream
-from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.documents import bag, export_format as layout
 from consilium.client.documents.package_files import ANY_RATIO_BYTES_MAX, Folder
 from consilium.client.operations.charts import export
@@ -28,40 +26,23 @@ from consilium.client.operations.records.records import Payload
 from consilium.client.wallet import Wallet
 from consilium.contracts.kernel.calendar import DAY_MS, is_quarter_day
 from consilium.contracts.kernel.classes import HIV
-from consilium.contracts.writing.corrections import VERSIONS_MAX
 from consilium.ingest.readers.patient_export import lost_restrictions, not_imported
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.testkit.memory import rpc
 from consilium.testkit.memory.chain import ChainHarness
 from consilium.testkit.memory.network import code_of, later, network, staff
-
-HEADER = HeaderFields("Observation", "", "application/fhir+json", "urn:uuid:1")
-
-
-def observation(value):
-    return (
-        b'{"resourceType": "Observation", "code": {"text": "<script>"}, "valueQuantity": {"value": %b}}'
-        % value
-    )
+from tests.unit.client.operations.charts.export_verification_fixtures import (
+    HEADER,
+    continue_chain,
+    observation,
+)
 
 
 async def write(care, patient, *contents):
     written = await records.import_records(care.north, patient, [Payload(raw, HEADER) for raw in contents])
     await care.tick()
     return written.records
-
-
-async def continue_chain(author, patient):
-    """Record a full chain of versions and the version that continues it, and return that version's id."""
-    ids = [patient[:15] + bytes([number]) for number in range(VERSIONS_MAX)]
-    ids.append(counterpart(ids[-1]))
-    versions = [Payload(observation(b"%d" % number), HEADER, record=one) for number, one in enumerate(ids)]
-    for some in (versions[:-2], versions[-2:]):
-        written = await records.import_records(author, patient, some)
-        await author.rpc.wait(written.transactions[-1], certified=True)
-    await corrections.correct(author, dict(zip(ids[1:-1], ids, strict=False)))
-    return ids[-1]
 
 
 @dataclass

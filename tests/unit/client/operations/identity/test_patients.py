@@ -17,7 +17,7 @@ from consilium.client.wallet import Wallet, cards
 from consilium.formats.national_identifiers import official_number
 from consilium.ledger.errors import Refused
 from consilium.testkit.memory.network import code_of, network, staff
-from tests.unit.client.rpc.test_failover import silent
+from tests.unit.client.rpc.failover_fixtures import silent
 from tests.unit.node.services.patient_index.founders import QUESTIONS_PER_DAY, Founders, founders
 
 pytestmark = pytest.mark.integration

@@ -19,7 +19,7 @@ from tests.unit.ingest.readers.cda.documents import (
     vaccine,
     visit,
 )
-from tests.unit.ingest.readers.cda.test_meaning import read
+from tests.unit.ingest.readers.cda.meaning_fixtures import read
 
 VISIT_ID = f'<id root="{HOSPITAL}.9" extension="6"/>'
 

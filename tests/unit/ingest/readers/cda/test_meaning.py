@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import tracemalloc
-from contextlib import closing
 from zoneinfo import ZoneInfo
 
 import pytest
 
 from consilium.ingest.readers.cda.elements import collapsed
-from consilium.ingest.readers.cda.reader import ClinicalDocuments
-from consilium.ingest.readers.content import in_memory
 from consilium.ledger.errors import Refused
 from tests.unit.ingest.readers.cda.documents import (
     LOINC,
@@ -26,6 +22,7 @@ from tests.unit.ingest.readers.cda.documents import (
     section,
     vaccine,
 )
+from tests.unit.ingest.readers.cda.meaning_fixtures import read
 
 HYPERTENSION = f'<value xsi:type="CD" code="38341003" {SNOMED} displayName="Hypertension"/>'
 PROBLEM = problem(1, "38341003", "Hypertension")
@@ -33,13 +30,6 @@ PENICILLIN = f'<code code="7980" {RXNORM} displayName="Penicillin G"/>'
 HEMOGLOBIN = '<value xsi:type="PQ" value="13.20" unit="g/dL"/>'
 OBSERVATION = 'classCode="OBS" moodCode="EVN"'
 SECTION_CODES = {"Condition": "11450-4", "AllergyIntolerance": "48765-2", "Observation": "30954-2"}
-
-
-def read(text, zone=None):
-    with closing(in_memory(text.encode())) as content:
-        (found,) = ClinicalDocuments(zone).read(content)
-    resources = [json.loads(one.raw, parse_float=str) for one in found.items]
-    return resources, [one for one in found.unconverted if one.is_clinical]
 
 
 def convert(kind, entry, code=None):

@@ -11,7 +11,7 @@ from consilium.ledger.errors import Refused
 from consilium.node.custody.local_reads import log as local_log
 from consilium.storage import schema
 from consilium.testkit.contracts import PAUL, PETRA
-from tests.unit.node.custody.local_reads.test_committer import Hospital
+from tests.unit.node.custody.local_reads.committer_fixtures import Hospital
 
 
 def filled() -> Hospital:

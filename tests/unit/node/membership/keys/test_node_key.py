@@ -20,7 +20,7 @@ from consilium.node.stores.disk import PROMISE_FOLDER
 from consilium.runtime.files import load_node_key
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
-from tests.unit.node.app.test_wiring import Running, started
+from tests.unit.node.app.wiring_fixtures import Running, started
 
 pytestmark = pytest.mark.integration
 

@@ -24,7 +24,7 @@ from consilium.runtime.hardening import INSTITUTION_VARIABLE
 from consilium.testkit.cluster import folder as cluster
 from consilium.testkit.cluster.folder import NodeFolder
 from consilium.testkit.memory.network import network
-from tests.unit.node.app.test_wiring import started
+from tests.unit.node.app.wiring_fixtures import started
 
 pytestmark = pytest.mark.integration
 

@@ -36,7 +36,7 @@ from tests.databases import leaked
 from tests.notification_servers import PORTAL_URL, SENDER, Device, base64url, notification_servers
 from tests.unit.contracts import care
 from tests.unit.contracts.golden_writing_cases import contributing
-from tests.unit.contracts.records.test_records import _SHARED
+from tests.unit.contracts.records.records_fixtures import _SHARED
 
 pytestmark = pytest.mark.integration
 

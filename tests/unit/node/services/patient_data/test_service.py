@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from consilium.appkit import plugins
-from consilium.applications.prescription.tests import test_slip_store as prescription
+from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.trials.database.tables import LogTables
 from consilium.applications.trials.database.values import Asked
@@ -31,7 +31,7 @@ from consilium.node.services.patient_data.service import PatientDataService, Sig
 from consilium.storage.kv import MemoryKV
 from consilium.testkit.contracts import DAN, NORTH, PAUL, PETRA, SOUTH, WEST, ContractHarness, some
 from tests.unit.contracts import care
-from tests.unit.node.custody.local_reads.test_committer import Hospital, with_rules
+from tests.unit.node.custody.local_reads.committer_fixtures import Hospital, with_rules
 
 CHAIN = bytes(32)
 

@@ -23,7 +23,7 @@ from consilium.storage.schema import ENVELOPE
 from consilium.testkit.contracts import NORTH, PETRA, SOUTH, ContractHarness, actor
 from tests.unit.contracts import care
 from tests.unit.contracts.samples import slips
-from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, TEXT, issuing
+from tests.unit.contracts.samples.samples_fixtures import REGISTRY, SLIP, TEXT, issuing
 from tests.unit.node.services.private_data.post import PostNode
 
 

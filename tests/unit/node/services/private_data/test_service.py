@@ -16,7 +16,7 @@ from consilium.node.services.private_data import service as desks
 from consilium.node.services.private_data.service import CLOCK_MS_MAX
 from consilium.testkit.contracts import DAY_MS, NORTH, PETRA, SOUTH, WEST, ContractHarness, some
 from tests.unit.contracts.samples import slips
-from tests.unit.contracts.samples.test_samples import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
+from tests.unit.contracts.samples.samples_fixtures import PATIENTS, REGISTRY, SLIP, TEXT, claiming, issuing
 from tests.unit.node.services.private_data.post import PostNode
 
 DESKS = SigningKey(some("another thing's secret", 32))

@@ -9,7 +9,7 @@ import pytest
 from consilium.client.private_data import leave
 from consilium.testkit.contracts import DAY_MS, NORTH, ContractHarness
 from tests.unit.contracts.samples import slips
-from tests.unit.contracts.samples.test_samples import REGISTRY, SLIP, TEXT, issuing
+from tests.unit.contracts.samples.samples_fixtures import REGISTRY, SLIP, TEXT, issuing
 from tests.unit.node.services.private_data.post import PostNode
 
 

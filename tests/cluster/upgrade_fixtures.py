@@ -1,0 +1,36 @@
+"""Fixtures and sample data that `test_upgrade.py` shares with other test modules."""
+
+from __future__ import annotations
+
+import compileall
+import re
+import sys
+from pathlib import Path
+
+from consilium.config.layout import CONFIG_FILE
+from consilium.testkit.cluster.folder import NodeFolder
+
+
+def node_of(source: Path) -> tuple[str, ...]:
+    """Runs a node on the program that lies there, which is compiled once for all nodes."""
+    for package in (source / "consilium").iterdir():
+        if package.is_dir():
+            compileall.compile_dir(package.resolve(), quiet=2)
+    program = (
+        f"import sys; sys.path.insert(0, {str(source)!r}); from consilium.node.cli.main import run; run()"
+    )
+    return (sys.executable, "-P", "-c", program, "node", "start")
+
+
+FIRST_SECTIONS = frozenset(
+    ("node", "p2p", "rpc", "consensus", "storage", "sync", "s3", "mempool", "custodian", "log")
+)
+"""As that release lists them."""
+
+
+def forget_later_sections(node: NodeFolder) -> None:
+    """Leave a configuration as the first release wrote it: it refuses sections that it does not know."""
+    path = node.path / CONFIG_FILE
+    sections = re.split(r"(?m)^(?=\[)", path.read_text(encoding="utf-8"))
+    kept = [one for one in sections if not one.startswith("[") or one[1:].split("]")[0] in FIRST_SECTIONS]
+    path.write_text(re.sub(r"(?m)^repair(_delay_ms)? =.*\n", "", "".join(kept)), encoding="utf-8")

@@ -1,0 +1,15 @@
+"""Fixtures and sample data that `test_representation.py` shares with other test modules."""
+
+from __future__ import annotations
+
+from consilium.contracts.access import consent
+from consilium.testkit import contracts as w
+from consilium.testkit.contracts import PETRA, SOUTH
+
+GENERAL = [w.compartment_of(PETRA)]
+
+
+def managed(**changes: object) -> consent.GrantConsent:
+    """What a manager may grant alone, or with something changed."""
+    values: dict[str, object] = {"compartments": GENERAL, "not_after": w.START_MS + w.DAY_MS}
+    return w.granting("m", SOUTH, **{**values, **changes})  # type: ignore[arg-type]
