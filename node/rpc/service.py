@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from consilium.client.crypto.obligations import digest_of_sealed
 from consilium.client.rpc.dependencies import Dependencies
@@ -21,7 +21,7 @@ from consilium.client.rpc.readings import ReadsPage
 from consilium.client.rpc.results import Committed, EventAt, Released, StoredBlock, Submission
 from consilium.client.rpc.staff_names import SignedNames, StaffNamesRequest
 from consilium.client.rpc.values import Cursor
-from consilium.database import Database
+from consilium.database.lazy import LazyDatabase
 from consilium.ledger.errors import Refused
 from consilium.ledger.genesis import Genesis
 from consilium.node.custody.custodian import Custodian, ReleasedFile
@@ -53,6 +53,9 @@ from consilium.runtime.threads import VAULT, Bulkhead
 from consilium.storage.chain import ChainStore, Place
 from consilium.storage.events import EVENT_INDEX_LAST
 from consilium.storage.vault.port import ENVELOPE_BYTES_MAX
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 EVENTS_PAGE: Final = 1_000
 PAGES_TOGETHER_MAX: Final = 32
@@ -88,7 +91,7 @@ class Service:
         patient_data: PatientDataService | None = None,
         patient_requests: PatientRequests | None = None,
         staff: StaffDirectory | None = None,
-        database: Database | None = None,
+        database: LazyDatabase | None = None,
     ) -> None:
         self._genesis = genesis
         self._store = store
@@ -206,16 +209,17 @@ class Service:
 
     async def gateway_clients(self) -> Sequence[object]:
         """See `NodeApi.gateway_clients`."""
-        return await self._registration_calls.run(list_clients, self._require_database())
+        return await self._registration_calls.run(lambda: list_clients(self._open_database()))
 
     async def gateway_staff(self) -> Sequence[object]:
         """See `NodeApi.gateway_staff`."""
-        return await self._registration_calls.run(list_staff, self._require_database())
+        return await self._registration_calls.run(lambda: list_staff(self._open_database()))
 
-    def _require_database(self) -> Database:
+    def _open_database(self) -> Database:
+        """Return the institution's database. This blocks."""
         if self._database is None:
             raise Refused("config.missing", "this node has no institution's wallet, so it has no database")
-        return self._database
+        return self._database()
 
     def _require_patient_data(self) -> PatientDataService:
         if self._patient_data is None:

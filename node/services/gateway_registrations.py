@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from consilium.database import Database
 from consilium.runtime.clock import wall_ms
+
+if TYPE_CHECKING:
+    from consilium.database import Database
 
 
 def list_clients(database: Database) -> list[dict[str, Any]]:

@@ -119,13 +119,17 @@ def test_a_migration_reports_how_many_files_it_imported() -> None:
     assert not notes.exists()
 
 
-@pytest.mark.usefixtures("_unpacked")
-def test_a_migration_from_files_refuses_outdated_clients_only_once() -> None:
-    flag, notes = Path("network/node-1/refuse-outdated-clients"), Path("network/node-1/accounts/notes")
+def test_a_migration_from_files_refuses_outdated_clients_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with tarfile.open(HERE / "store.tar.xz") as archive:
+        unpack(archive, tmp_path)
+    monkeypatch.chdir(tmp_path)
+    flag, notes = Path("network/node-0/refuse-outdated-clients"), Path("network/node-0/accounts/notes")
     for is_first in (True, False):
         notes.parent.mkdir(exist_ok=True)
         notes.write_text(f'{"0" * 64} "rent"\n')
-        say("node", "migrate", "network/node-1")
+        say("node", "migrate", "network/node-0")
         assert flag.exists() is is_first
         flag.unlink(missing_ok=True)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from consilium.appkit import StoreLocation
 from consilium.applications.prescription import client, contract
 from consilium.applications.prescription.cli.commands import app
 from consilium.applications.prescription.client import order_marks
@@ -18,6 +19,7 @@ from consilium.applications.prescription.tests import commands_fixtures as comma
 from consilium.applications.prescription.tests.client_fixtures import given, said, town
 from consilium.applications.prescription.tests.fhir_fixtures import RX, bundle, raw, request
 from consilium.applications.prescription.workflows import status_text
+from consilium.applications.prescription.workflows.slip_store import SlipStore
 from consilium.testkit.memory.network import DAY_MS, later, staff
 
 files = commands.files
@@ -154,32 +156,29 @@ def test_the_command_refuses_a_repeated_file_and_resumes_a_partly_issued_one():
     assert any("schedule of Ibuprofen was not checked" in line for line in done["reading_notes"])
 
 
-def test_a_prescription_that_was_cancelled_before_dispensing_is_no_duplicate():
-    async def nothing(here):
-        pass
-
-    node, arguments = commands.node(nothing), ("issue", "--doctor", "lee.wallet", *commands.AMOXICILLIN)
-    (first,) = node.run(app, *arguments)["slips"]
-    node.run(app, "cancel", "--slip", first["code"])
-    node.run(app, *arguments)
-    assert node.run(app, *arguments, status=1)["error"]["code"] == "prescription.suspected_duplicate"
-
-
-async def test_a_cancelled_prescription_is_suspected_if_part_of_it_was_dispensed():
+@pytest.mark.parametrize(("is_dispensed", "expected"), [(False, OK), (True, SUSPECTED)])
+async def test_a_cancelled_prescription_is_suspected_only_if_it_was_dispensed(
+    tmp_path, is_dispensed, expected
+):
+    saved = SlipStore(StoreLocation(tmp_path / "slips"))
+    review = client.Review(saved_slips=saved.undispensed_for)
     async with town() as here:
-        earlier = await issue(here, order())
-        await client.release(here.linden, await client.fill(here.linden, earlier.slip, given(1)))
+
+        async def issue_typed():
+            typed = typed_orders.Order(
+                "amoxicillin", None, typed_orders.Amount(Decimal(60)), 0, 0, "Ada Example", None, True
+            )
+            (new,) = await orders.ordered(here.clinic, typed, "Lee", None, None)
+            issued = await client.issue(here.clinic, here.doctor, new.prescription, new.limits, review=review)
+            await saved.keep(issued.slip, status_text.seen(issued, 0))
+            return issued
+
+        earlier = await issue_typed()
+        assert await said(issue_typed()) == SUSPECTED
+        if is_dispensed:
+            await client.release(here.linden, await client.fill(here.linden, earlier.slip, given(1)))
         await client.cancel(here.clinic, earlier.slip.view)
-
-        async def saved_slips(prescription):
-            return [earlier.slip.view]
-
-        changed = fhir.read_prescription(raw(order(medicationCodeableConcept=IBUPROFEN)))
-        review = client.Review(saved_slips=saved_slips)
-        assert (
-            await said(client.issue(here.clinic, here.doctor, changed, here.limits(), review=review))
-            == SUSPECTED
-        )
+        assert [await said(issue_typed()) for _ in range(2)] == [expected, SUSPECTED]
 
 
 def test_the_command_takes_the_prescribers_reason():
