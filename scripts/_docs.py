@@ -67,8 +67,8 @@ TABLES: Final[dict[str, Callable[[], str]]] = {
     **{f"application {name}": partial(contracts.application, name) for name in plugins.names()},
 }
 FILES: Final[dict[str, Callable[[], str]]] = {
-    "cli/help_index.json": commands.described,
-    "cli/inspect/shapes.json": formats.page,
+    "src/consilium/cli/help_index.json": commands.described,
+    "src/consilium/cli/inspect/shapes.json": formats.page,
     "web/client/refusals.js": browser.refusals,
     "web/client/shapes.js": browser.shapes,
 }
