@@ -28,6 +28,11 @@ _WORD_CHARS_MIN: Final = 3
 _ATC_SUBSTANCE_CHARS: Final = 7
 _WORD: Final = re.compile(r"[^\W\d_]+")
 _PART_SEPARATOR: Final = re.compile(r"[/+&;,]|\b(?:and|with|plus|und|mit)\b", re.IGNORECASE)
+_NEXT_INGREDIENT: Final = re.compile(
+    r"(\d ?(?:mg|mcg|g))[ -]{1,3}(?!maxim)(?=[^\W\d_]{6,30}(?: [^\W\d_]{3,30})? \d[\d.]* ?(?:mg|mcg|g)\b)",
+    re.IGNORECASE,
+)
+"""A strength that a word with its own strength follows, as in `oxycodone 5 mg-acetaminophen 325 mg`."""
 _COMBINATION_SUFFIX: Final = re.compile(r"\b(?:ac|dm|hc|pm)\b|-d\b", re.IGNORECASE)
 _NUMBERED_PRODUCT: Final = re.compile(r"#\s*\d|\bno\.? ?\d|\btylenol [1-4]\b(?![.,]| ?g)", re.IGNORECASE)
 """These mark a product with a further substance, as in `Advil PM` and `Tylenol #3`."""
@@ -148,7 +153,8 @@ def words(text: str) -> tuple[str, ...]:
 
 def name_parts(name: str) -> list[str]:
     """Split a name where it may list several substances. German joins `allergie` to a substance's name."""
-    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", name[:TEXT_CHARS_MAX]))
+    separated = _NEXT_INGREDIENT.sub(r"\1/", name[:TEXT_CHARS_MAX])
+    return _PART_SEPARATOR.split(re.sub("(?i)(?=allergie)", " ", separated))
 
 
 def phrases(spelled: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
@@ -225,7 +231,8 @@ def _has_known_ingredients(fact: Fact) -> bool:
         code for code in fact.concept.codes if code.system == ATC and len(code.code) == _ATC_SUBSTANCE_CHARS
     }
     # The ATC code of one ingredient says nothing about the others.
-    of_product = classified.difference(*(ingredient.codes for ingredient in fact.ingredients))
+    identified = [identify(Fact(ingredient)) for ingredient in fact.ingredients]
+    of_product = classified.difference(*(ingredient.concept.codes for ingredient in identified))
     if not of_product and not all(identify(Fact(listed)).is_complete for listed in fact.listed):
         return False
     return all(

@@ -338,3 +338,31 @@ def test_every_listed_ingredient_must_be_known(second, expected):
     medication = {"resourceType": "Medication", "id": "m", "ingredient": ingredients}
     draft = {"resourceType": "MedicationRequest", "medicationReference": {"reference": "Medication/m"}}
     assert kinds(check([allergy()], [draft, medication])) == expected
+
+
+@pytest.mark.parametrize(
+    ("draft", "expected"),
+    [
+        (product("naloxone 0.5 mg-Zorblax 50 mg tablet"), NOT_CHECKED),
+        (product("naloxone 0.5mg Zorblax HCl 50mg", "rxnorm|7242"), NOT_CHECKED),
+        (product("naloxone 0.5 mg - Zorblax 50 mg", "atc|V03AB15"), NOT_CHECKED),
+        (product("naloxone 0.5 mg-acetaminophen 325 mg-Zorblax 16 mg"), NOT_CHECKED),
+        (product("naloxone 0.5 mg-acetaminophen 325 mg tablet"), NO_ALERTS),
+        (product("acetaminophen 500 mg maximum 4 g"), NO_ALERTS),
+        (product("acetaminophen 500 mg increase to 1 g"), NO_ALERTS),
+    ],
+)
+def test_an_ingredient_may_follow_the_strength_of_another(draft, expected):
+    assert kinds(check([allergy()], [draft])) == expected
+
+
+def test_the_atc_code_of_one_ingredient_does_not_classify_the_product():
+    ingredients = [{"itemCodeableConcept": concept(text)} for text in ("naloxone", "Zorblax")]
+    medication = {
+        "resourceType": "Medication",
+        "id": "m",
+        "code": concept("atc|V03AB15"),
+        "ingredient": ingredients,
+    }
+    draft = {"resourceType": "MedicationRequest", "medicationReference": {"reference": "Medication/m"}}
+    assert kinds(check([allergy()], [draft, medication])) == NOT_CHECKED
