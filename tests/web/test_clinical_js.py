@@ -397,6 +397,23 @@ def test_a_reused_urn_resolves_within_its_own_bundle(describe):
     assert titles == ["Warfarin", "Amoxicillin", "Prescription (name not available)"]
 
 
+@pytest.mark.parametrize(
+    ("identity", "title"),
+    [({}, "Warfarin"), ({"identifier": [{"value": "1"}]}, "Prescription (name not available)")],
+)
+def test_a_repeated_order_keeps_its_drug_when_the_urn_is_reused_later(describe, identity, title):
+    urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
+    order = {"resourceType": "MedicationRequest", "medicationReference": {"reference": urn}}
+    warfarin = {"resourceType": "Medication", "code": {"text": "Warfarin"}}
+    amoxicillin = {"resourceType": "Medication", "code": {"text": "Amoxicillin"}} | identity
+    entries = describe(
+        {"resource": order, "bundleId": "2", "recordedMs": 2},
+        {"resource": warfarin, "fullUrl": urn, "bundleId": "1", "recordedMs": 1},
+        {"resource": amoxicillin, "fullUrl": urn, "bundleId": "3", "recordedMs": 3},
+    )["entries"]
+    assert entries[0]["title"] == title
+
+
 def test_attachments_include_referenced_files_and_narrative(describe):
     attachment = {"title": "Letter", "url": "Binary/b"}
     section = {"title": "A <b>", "text": {"div": "<div>50 µg</div>"}}

@@ -12,6 +12,7 @@ export interface Located<R extends ChartRecord = ChartRecord> {
 export const locate = <R extends ChartRecord>(record: R): Located<R> => ({ record, resource: object(record.resource) });
 export const typeOf = (resource: unknown): string => text(object(resource).resourceType) || "Unknown";
 export const isContained = ({ record, resource }: Located): boolean => resource !== record.resource;
+const hasIdentity = ({ resource }: ChartRecord): boolean => Boolean(object(resource).id ?? object(resource).identifier);
 
 export class References {
   readonly #byName: Map<string, { record: ChartRecord }[]>;
@@ -40,8 +41,11 @@ export class References {
     const candidates = names.map((name) => this.#byName.get(name)).find(Boolean);
     if (candidates && candidates.length > 1 && url.startsWith("urn:") && from.bundleId) {
       // A source may use a URN again in another bundle. A guess could change the drug of an order.
-      const own = candidates.find(({ record }) => record.bundleId === from.bundleId);
-      if (own) return locate(own.record);
+      const own = candidates.filter(({ record }) => record.bundleId === from.bundleId);
+      // An entry that the chart already had is not recorded again. A later resource with an identity may be a correction, though.
+      const earlier = candidates.filter(({ record }) => record.recordedMs <= from.recordedMs || hasIdentity(record));
+      const [only, ...others] = own.length ? own : earlier;
+      if (only && !others.length && (own.length || only.record.recordedMs <= from.recordedMs)) return locate(only.record);
       const isSameResource = candidates.every(({ record }) =>
         typeOf(record.resource) === "Patient" || url === `urn:uuid:${text(object(record.resource).id)}`);
       if (!isSameResource) return undefined;

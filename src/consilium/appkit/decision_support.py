@@ -106,6 +106,7 @@ def _records(
     found = []
     targets: defaultdict[bytes, dict[str, str]] = defaultdict(dict)
     urns: defaultdict[bytes, UrnTargets] = defaultdict(UrnTargets)
+    earlier = {line.later: line for line in lines.values() if line.later is not None}
     for one in opened:
         line, resource = lines[one.record], _decoded(one.payload)
         kind, tags = (
@@ -118,7 +119,8 @@ def _records(
         target = f"{kind}/{one.record.hex()}"
         for alias in filter(None, (f"{kind}/{resource.get('id')}", one.header.fields.full_url)):
             if alias.startswith("urn:"):
-                urns[line.author].add(line.bundle, alias, target, target)
+                for version in _versions(line, earlier):
+                    urns[line.author].add(version.bundle, alias, target, target, version.anchored_ms)
             else:
                 targets[line.author][alias] = target
         resource["id"] = one.record.hex()
@@ -129,8 +131,16 @@ def _records(
         )
         found.append((line, record))
     for line, record in found:
-        _redirect(record.resource, targets[line.author], urns[line.author], line.bundle)
+        _redirect(record.resource, targets[line.author], urns[line.author], line)
     return [record for _, record in found]
+
+
+def _versions(line: RecordLine, earlier: Mapping[bytes, RecordLine]) -> list[RecordLine]:
+    """Return a record and the versions that it corrects, newest first."""
+    versions = [line]
+    while (previous := earlier.get(versions[-1].record)) is not None and previous not in versions:
+        versions.append(previous)
+    return versions
 
 
 def _names(node: Node | None) -> dict[bytes, str]:
@@ -147,12 +157,12 @@ def _decoded(payload: bytes) -> dict[str, Any]:
         return {}
 
 
-def _redirect(resource: Resource, targets: Mapping[str, str], urns: UrnTargets, bundle: bytes) -> None:
+def _redirect(resource: Resource, targets: Mapping[str, str], urns: UrnTargets, line: RecordLine) -> None:
     waiting: list[Any] = [resource]
     while waiting:
         if isinstance(one := waiting.pop(), dict):
             reference = values.text(one.get("reference"))
-            if target := targets.get(reference) or urns.resolve(reference, [bundle]):
+            if target := targets.get(reference) or urns.resolve(reference, [line.bundle], line.anchored_ms):
                 one["reference"] = target
             waiting += one.values()
         elif isinstance(one, list):

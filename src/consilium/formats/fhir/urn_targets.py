@@ -14,22 +14,27 @@ class UrnTargets:
     """The targets of one author's URNs."""
 
     def __init__(self) -> None:
-        self._resources: dict[tuple[bytes, str], str] = {}
+        self._resources: dict[tuple[bytes, str], set[str]] = {}
         self._targets: dict[str, dict[str, str]] = {}
+        self._first_recorded_ms: dict[str, int] = {}
 
-    def add(self, bundle: bytes, urn: str, target: str, resource: str) -> None:
+    def add(self, bundle: bytes, urn: str, target: str, resource: str, recorded_ms: int) -> None:
         """Note an entry's target. Versions of one resource share `resource`, and the last one that is added wins."""
-        self._resources[bundle, urn] = resource
+        self._resources.setdefault((bundle, urn), set()).add(resource)
         self._targets.setdefault(urn, {})[resource] = target
+        self._first_recorded_ms[resource] = min(
+            recorded_ms, self._first_recorded_ms.get(resource, recorded_ms)
+        )
 
-    def resolve(self, urn: str, bundles: Iterable[bytes]) -> str | None:
-        """Return the target in the first of the bundles that has the URN.
+    def resolve(self, urn: str, bundles: Iterable[bytes], recorded_ms: int) -> str | None:
+        """Return the target of a URN in a record of this time, from the first of the bundles that has the URN.
 
-        An entry that the chart already had is not recorded again, so the only resource with that URN also counts. If
-        there are several, the result is None, because a guess could change the drug of an order.
+        An entry that the chart already had is not recorded again, so the resources that had the URN at that time also
+        count. If there are several, the result is None, because a guess could change the drug of an order.
         """
         targets = self._targets.get(urn, {})
-        for bundle in bundles:
-            if (resource := self._resources.get((bundle, urn))) is not None:
-                return targets[resource]
-        return next(iter(targets.values())) if len(targets) == 1 else None
+        resources = next(filter(None, (self._resources.get((bundle, urn)) for bundle in bundles)), None)
+        if resources is None:
+            earlier = {resource for resource in targets if self._first_recorded_ms[resource] <= recorded_ms}
+            resources = earlier or set(targets)
+        return targets[next(iter(resources))] if len(resources) == 1 else None

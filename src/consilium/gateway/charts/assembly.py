@@ -239,7 +239,8 @@ class _ReferenceMap:
             resource = f"{part.type}/{identifier}"
         else:
             resource = (record.first or record.record).hex()
-        self._urns[record.author].add(next(iter(record.bundles), b""), record.full_url, place, resource)
+        bundle = next(iter(record.bundles), b"")
+        self._urns[record.author].add(bundle, record.full_url, place, resource, record.recorded_ms)
 
     def place(self, record: ChartRecord, reference: str) -> str | None:
         """Resolve a record's reference, or return None if its target is not in the chart.
@@ -248,7 +249,7 @@ class _ReferenceMap:
         """
         author, base = record.author, base_in(record.full_url)
         if is_urn(reference):
-            return self._urns[author].resolve(reference, record.bundles)
+            return self._urns[author].resolve(reference, record.bundles, record.recorded_ms)
         match = _RELATIVE.fullmatch(reference)
         found = self._known.get((author, f"{base}/{match[1]}")) if base and match else None
         found = found or self._known.get((author, reference))

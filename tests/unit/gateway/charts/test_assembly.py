@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from decimal import Decimal
 
 from consilium.gateway.charts.assembly import ORIGIN, PATIENT_SUPPLIED, ChartRecord, assemble_chart
@@ -218,3 +219,18 @@ def test_a_reused_urn_resolves_within_its_own_bundle() -> None:
     assert target((b"3", b"1"), warfarin, amoxicillin) == f"Medication/{warfarin.record.hex()}"
     assert target((b"3",), warfarin) == f"Medication/{warfarin.record.hex()}"
     assert target((b"3",), warfarin, amoxicillin) == urn
+
+
+def test_a_repeated_order_keeps_its_drug_when_the_urn_is_reused_later() -> None:
+    urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
+    order = json.dumps({"resourceType": "MedicationRequest", "medicationReference": {"reference": urn}})
+    warfarin, amoxicillin = (
+        written('{"resourceType":"Medication"}', name, full_url=urn, bundles=(b"1",))
+        for name in ("warfarin", "amoxicillin")
+    )
+    later = replace(amoxicillin, bundles=(b"3",), recorded_ms=3_000)
+    repeated = replace(written(order, bundles=(b"2",)), recorded_ms=2_000)
+    reference = arranged(warfarin, later, repeated)[-1]["medicationReference"]["reference"]
+    assert reference == f"Medication/{warfarin.record.hex()}"
+    in_one_bundle = arranged(warfarin, amoxicillin, written(order, bundles=(b"1",)))
+    assert in_one_bundle[-1]["medicationReference"]["reference"] == urn
