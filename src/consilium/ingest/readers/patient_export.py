@@ -11,6 +11,7 @@ import json
 import uuid
 from array import array
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -55,32 +56,54 @@ def read_export(folder: Path, files: PackageFiles, index: Index, spool: Spool) -
     found, chart = InputFiles(), Chart(None, "", array("q"))
     for name, entries in bundles_of(index.records).items():
         outcome = Outcome(folder / name, FORM, charts=1)
-        places: array[int] = array("q")
-        targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
-        for entry in entries:
-            checked = _checked(files, entry)
-            outcome.remarks.add(*checked.remarks)
-            outcome.left_out.add(*checked.faults)
-            if checked.faults:
-                continue
-            places.append(_add(spool, checked, entry))
-            reference = checked.resource.full_url or f"{checked.kind}/{checked.id}"
-            targets.setdefault((entry.recorded_ms, entry.categories), []).append((entry, reference))
-            if checked.kind == "Patient" and chart.person is None:
-                chart.person = person_of(checked, places[-1], ())
-            elif checked.kind == "Patient" and chart.person is not None:
-                chart.person.places.append(places[-1])
-        for group in targets.values():
-            places.extend(_add(spool, check(one), group[0][0]) for one in _provenances(index, group))
-        outcome.records = len(places)
         found.outcomes.append(outcome)
-        for part in parts_of(Chart(None, "", places), spool):
-            found.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
+        for batch in _batches(entries):
+            places: array[int] = array("q")
+            targets: dict[tuple[int, tuple[str, ...]], list[tuple[Entry, str]]] = {}
+            for entry in batch:
+                checked = _checked(files, entry)
+                outcome.remarks.add(*checked.remarks)
+                outcome.left_out.add(*checked.faults)
+                if checked.faults:
+                    continue
+                places.append(_add(spool, checked, entry))
+                reference = checked.resource.full_url or f"{checked.kind}/{checked.id}"
+                targets.setdefault((entry.recorded_ms, entry.categories), []).append((entry, reference))
+                if checked.kind == "Patient" and chart.person is None:
+                    chart.person = person_of(checked, places[-1], ())
+                elif checked.kind == "Patient" and chart.person is not None:
+                    chart.person.places.append(places[-1])
+            for group in targets.values():
+                places.extend(_add(spool, check(one), group[0][0]) for one in _provenances(index, group))
+            outcome.records += len(places)
+            for part in parts_of(Chart(None, "", places), spool):
+                found.parts.append(Part(outcome.path, digest_of(part, spool), chart, spool, part))
     for entry in index.records:
         if (reason := _obstacle(entry)) is not None:
             found.outcomes.append(Outcome(folder / entry.file, FORM))
             found.outcomes[-1].left_out.add(Problem("bundle.malformed", "", reason))
     return found
+
+
+def _batches(entries: Sequence[Entry]) -> list[Sequence[Entry]]:
+    """Split an author's records wherever a later bundle reused a URN, so that each order keeps its own drug."""
+    batches: list[list[Entry]] = [[]]
+    used: set[str] = set()
+    in_order = sorted(entries, key=lambda entry: entry.recorded_ms)
+    for _, group in groupby(in_order, key=lambda entry: entry.recorded_ms):
+        block = list(group)
+        urns = {
+            entry.full_url
+            for entry in block
+            if entry.full_url.startswith("urn:") and entry.resource_type != "Patient"
+        }
+        if not used.isdisjoint(urns):
+            batches.append([])
+            used.clear()
+        batches[-1] += block
+        used |= urns
+    # The order decides a part's digest, by which an interrupted import resumes.
+    return [*batches] if len(batches) > 1 else [entries]
 
 
 def not_imported(files: PackageFiles, index: Index) -> Iterator[Problem]:

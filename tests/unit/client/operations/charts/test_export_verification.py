@@ -16,6 +16,7 @@ import pytest
 from consilium import sdk
 from consilium.cli.records import import_report
 from consilium.client.crypto import stream
+from consilium.client.crypto.envelope import HeaderFields
 from consilium.client.documents import bag, export_format as layout
 from consilium.client.documents.package_files import ANY_RATIO_BYTES_MAX, Folder
 from consilium.client.operations.charts import export
@@ -394,6 +395,23 @@ async def test_an_import_warns_first_and_last_of_denials_but_not_of_permits(care
         with import_report.read_export(SimpleNamespace(note=notes.append), package.folder, Path()) as found:
             first = found.outcomes[0].remarks.listed[0].reason
         assert ["DO NOT APPLY" in text for text in (first, notes[-1])] == [expected, expected]
+
+
+async def test_an_import_keeps_apart_the_bundles_that_share_a_urn(care, tmp_path, monkeypatch):
+    urn = "urn:uuid:0b0e5c1e-3f0a-4c57-9a5e-0d5c3a1f7c04"
+    header = HeaderFields("Medication", "", "application/fhir+json", urn)
+    drugs = [
+        b'{"resourceType":"Medication","code":{"text":"%b"}}' % name for name in (b"Warfarin", b"Aspirin")
+    ]
+    for drug in drugs:
+        await records.import_records(care.north, care.petra.identity, [Payload(drug, header)])
+        await care.tick()
+    monkeypatch.setattr(import_report.ceremony, "read_genesis", lambda path: care.harness.genesis)
+    package, notes = await exported(care, tmp_path / "petra"), []
+    with import_report.read_export(SimpleNamespace(note=notes.append), package.folder, Path()) as found:
+        parts = [[part.spool.get(place) for place in part.places] for part in found.parts]
+    targets = [[resource.raw for resource in part if resource.full_url == urn] for part in parts]
+    assert targets == [[drug] for drug in drugs]
 
 
 async def test_a_guardian_exports_the_general_category_and_names_no_sensitive_record(care, tmp_path):
