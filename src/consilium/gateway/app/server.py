@@ -193,7 +193,10 @@ async def serve(
     limits = LedgerLimits(session)
     charts.followers += [exports, accountings, limits]
     roles = await asyncio.to_thread(StaffRoles, database)
-    has_had_role = partial(database.query_grouped, roles.has_had_role)
+
+    async def has_had_role(practitioner: bytes) -> bool:
+        return await database.query_grouped(roles.has_had_role, practitioner)
+
     gate = Gate(limits, settings.reads_per_minute, charts.close_of, charts.is_permitted_abroad, has_had_role)
     exchange = await asyncio.to_thread(
         ExchangeProfiles, stores.senders, stores.writer, gate, hospital.systems
