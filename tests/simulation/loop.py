@@ -250,6 +250,10 @@ class Rest:
         while True:
             try:
                 yield waits_for
+            except GeneratorExit:
+                # The garbage collector may have closed the coroutine already, and then nothing can be thrown into it.
+                self._coroutine.close()
+                raise
             except BaseException as error:  # noqa: BLE001 - thrown into the coroutine, as a task would
                 step: Callable[[], Any] = partial(self._coroutine.throw, error)
             else:
