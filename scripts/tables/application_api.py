@@ -67,7 +67,7 @@ def _row(api: ModuleType, name: str, module: str) -> tuple[str, str, str]:
         kind = "constant" if name.isupper() else "type"
     path = module.removeprefix("consilium.").replace(".", "/")
     path += "/__init__.py" if hasattr(import_module(module), "__path__") else ".py"
-    return f"`{name}`", prose(kind), f"[{path}](/{path})"
+    return f"`{name}`", prose(kind), f"[{path}](/src/consilium/{path})"
 
 
 def _tree(module: ModuleType) -> ast.Module:
