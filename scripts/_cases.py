@@ -77,7 +77,7 @@ def choose(about: Mapping[str, Any], known: Mapping[str, type[Adapter]]) -> type
     said = f"application {about['application']!r}" if "application" in about else "no application is named"
     return (
         f"{said}, and no adapter takes it; adapters: {', '.join(known) or 'none'} "
-        + "(applications/NAME/tests/replay.py)"
+        + "(src/consilium/applications/NAME/tests/replay.py)"
     )
 
 

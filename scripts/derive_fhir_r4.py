@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Derive formats/fhir/fhir_r4.json from HL7's FHIR R4 (4.0.1) definitions (public domain, CC0).
 
-    scripts/derive_fhir_r4.py DEFINITIONS_DIR > formats/fhir/fhir_r4.json
+    scripts/derive_fhir_r4.py DEFINITIONS_DIR > src/consilium/formats/fhir/fhir_r4.json
 
 DEFINITIONS_DIR holds the unpacked `definitions.json.zip` of https://hl7.org/fhir/R4/downloads.html, of which it reads
 profiles-types.json, profiles-resources.json, valuesets.json, v3-codesystems.json and v2-tables.json. Run it by hand:

@@ -30,7 +30,8 @@ from typing import Any
 
 from consilium.formats.fhir import definitions
 
-OUTPUT = Path(__file__).parent.parent / "src" / "consilium" / "gateway" / "search"
+PROJECT = Path(__file__).resolve().parent.parent
+OUTPUT = PROJECT / "src" / "consilium" / "gateway" / "search"
 COMMON = "Resource"
 REFERRED_TO = (
     "Device",
@@ -47,7 +48,7 @@ REFERRED_TO = (
 """Resource types that are served with the charts that refer to them, and Task, which HL7 left out of the compartment.
 """
 
-TESTS = OUTPUT.parents[1] / "tests" / "unit" / "gateway" / "search"
+TESTS = PROJECT / "tests" / "unit" / "gateway" / "search"
 EXAMPLES = re.compile(r"/example|-extensions-|-genetic-")
 """Parameters for elements that only a profile has."""
 
