@@ -23,9 +23,8 @@ from scripts.tables import formats
 from tests.tables import for_each
 
 PROJECT = Path(__file__).resolve().parents[4]
-GOLDEN = sorted(
-    [*PROJECT.glob("tests/golden/**/*.json"), *PROJECT.glob("src/consilium/applications/*/golden/*.json")]
-)
+APPLICATIONS_GOLDEN = list(PROJECT.glob("src/consilium/applications/*/tests/golden/*.json"))
+GOLDEN = sorted([*PROJECT.glob("tests/golden/**/*.json"), *APPLICATIONS_GOLDEN])
 BYTES_MAX = 64 * 1024 * 1024
 
 
@@ -79,6 +78,10 @@ def without_dates(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: without_dates(one) for name, one in value.items() if not name.endswith("_utc")}
     return [without_dates(one) for one in value] if isinstance(value, list) else value
+
+
+def test_the_golden_files_of_the_applications_are_found() -> None:
+    assert "accounts.bind" in {path.stem for path in APPLICATIONS_GOLDEN}
 
 
 def test_the_table_names_the_fields_of_the_types() -> None:
