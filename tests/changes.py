@@ -19,6 +19,8 @@ DEFAULT, INTEGRATION, SAFETY = TIERS = ("default", "integration", "safety")
 WHOLE_TIER = "."
 APPLICATIONS = "src/consilium/applications"
 PAGE_CHECKS = ("tests/architecture/test_docs.py", "tests/architecture/test_files.py")
+KERNEL_PAGES = ("consensus/README.md", "node/README.md", "p2p/README.md", "storage/README.md")
+KERNEL_CHECKS = "tests/architecture/test_kernel.py"
 GIT_TIMEOUT_S = 60
 
 
@@ -40,9 +42,11 @@ def _in_all_tiers(*paths: str) -> tuple[tuple[str, str], ...]:
 
 def _page(path: str) -> Selection:
     """Select the checks of links and examples, and every test that reads this page."""
-    folder, _, name = path.rpartition("/")
-    if folder.startswith(APPLICATIONS):
-        readers = _test_files_that_contain(name, folder)
+    name = Path(path).name
+    if application := re.match(rf"{APPLICATIONS}/\w+/", path):
+        readers = _test_files_that_contain(name, f"{application[0]}tests")
+    elif path in KERNEL_PAGES:
+        readers = [KERNEL_CHECKS]
     elif name == "README.md":
         readers = _test_files_that_contain(f'PROJECT / "{path}"', "tests")
     else:
@@ -158,5 +162,14 @@ def _git(root: Path, *arguments: str) -> str:
 
 
 def _test_files_that_contain(text: str, folder: str) -> list[str]:
-    files = (PROJECT / folder).rglob("test_*.py")
-    return sorted(str(file.relative_to(PROJECT)) for file in files if text in file.read_text("utf-8"))
+    """Return the test files in a folder that contain a text, or that import a fixture module that does."""
+    sources = {file: file.read_text("utf-8") for file in (PROJECT / folder).rglob("*.py")}
+    pending = [file for file, source in sources.items() if text in source]
+    readers = set(pending)
+    while pending:
+        if not (module := pending.pop()).stem.endswith("_fixtures"):
+            continue
+        importers = {file for file, source in sources.items() if module.stem in source}
+        pending += importers - readers
+        readers |= importers
+    return sorted(str(file.relative_to(PROJECT)) for file in readers if file.name.startswith("test_"))

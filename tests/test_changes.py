@@ -48,9 +48,21 @@ def test_another_package_selects_the_default_tier_and_its_integration_tests(path
 
 
 def test_a_page_selects_the_link_checks_and_the_tests_that_run_its_examples():
-    assert plan("consensus/README.md")["default"] == sorted(changes.PAGE_CHECKS)
+    assert plan("src/native/README.md")["default"] == sorted(changes.PAGE_CHECKS)
     assert "tests/cluster/test_pages.py" in plan("docs/guides/integrators/sdk.md")["integration"]
     assert f"{CLAIMS}/tests/test_cluster.py" in plan(f"{CLAIMS}/README.md")["integration"]
+
+
+@pytest.mark.parametrize(
+    ("page", "reader"),
+    [
+        ("consensus/README.md", "tests/architecture/test_kernel.py"),
+        ("docs/guides/operators/runbook.md", "tests/cluster/test_quorum_recovery.py"),
+        (f"{CLAIMS}/model/plans/README.md", f"{CLAIMS}/tests/test_terms.py"),
+    ],
+)
+def test_a_page_selects_a_test_that_reads_it_indirectly(page, reader):
+    assert reader in plan(page)["integration"]
 
 
 @pytest.mark.parametrize("path", ["pyproject.toml", "tests/cluster/desk.py", "src/native/src/lib.rs", "new"])
