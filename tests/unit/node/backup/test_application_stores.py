@@ -9,6 +9,7 @@ from consilium.appkit.cli.idempotency_table import EntryRow
 from consilium.applications.claims.database.schema import INTERCHANGES, QUEUE
 from consilium.applications.claims.tests import store_fixtures as claims
 from consilium.applications.prescription.database.schema import DRAFTS
+from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.aggregations import AggregationTables
 from consilium.applications.questions.database.tables import AnswerTables
@@ -36,7 +37,7 @@ def fill(database):
         aggregations.add_participation(b"aggregation", b"secret")
         aggregations.add_round(b"aggregation", 0, SavedRound(b"", b"vector"))
         for patient in (None, prescription.ADA):
-            slip = prescription.slips.new()
+            slip = slips.new()
             prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code), patient)
         owner = database.patient_ref(prescription.ADA)
         row, value = {"key": b"key", "patient": owner}, transaction.encrypt(owner, b"value")

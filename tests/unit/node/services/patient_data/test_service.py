@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from consilium.appkit import plugins
+from consilium.applications.prescription.model import slip as slips
 from consilium.applications.prescription.tests import slip_store_fixtures as prescription
 from consilium.applications.questions.database.tables import AnswerTables
 from consilium.applications.trials.database.tables import LogTables
@@ -159,7 +160,7 @@ def test_research_uses_need_the_readers_own_current_consultation_for_that_patien
 
 def test_the_hooks_report_only_the_patients_data_and_no_code(node, monkeypatch):
     monkeypatch.setattr(service, "PAGE_BYTES", 1)
-    slip = prescription.slips.new()
+    slip = slips.new()
     with node.database.write() as transaction:
         seen = msgspec.structs.replace(prescription.CLAIMED, pharmacy=NORTH.id.hex())
         prescription.SlipTables(transaction).put(slip, prescription.Kept(code=slip.code, seen=seen), PETRA.id)
