@@ -84,7 +84,13 @@ def _run_changed(tiers: list[str], revision: str, arguments: list[str]) -> int:
         _compile_tests()
     if plan.get("integration") == []:
         _install_conformance_tools()
-    return _run_tiers(plan, arguments)
+    status = _run_tiers(plan, arguments)
+    if status == NO_TESTS_COLLECTED and not arguments:
+        print(
+            "These tiers have no test in the selected files. To run a test of the soak tier, name its file."
+        )
+        return PASSED
+    return status
 
 
 def _compile_tests() -> None:
