@@ -302,7 +302,7 @@ async def test_bad_input_names_its_element_and_stores_nothing(town: Any) -> None
 
 
 async def test_the_doctor_signs_a_draft_in_the_portal(town: Any, visitor: Visitor, tmp_path: Path) -> None:
-    await town.practice.person(doctor := town.ehr.wallet, "prescription.prescriber")
+    await town.practice.person(doctor := town.ehr.wallet, "prescription.prescriber", licensed=True)
     request = order(town.ada, town.session.clock_ms, medicationCodeableConcept={"text": "Cefalexin 250 mg"})
     (task,) = of_type((await town.ehr.post(DRAFT, request)).json, "Task")
     await log_in(visitor, town.cluster, 0, doctor.label)
