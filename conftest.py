@@ -7,6 +7,7 @@ depend on the test order and on unrelated files.
 from __future__ import annotations
 
 import gc
+import json
 import os
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -18,9 +19,12 @@ import pytest_asyncio
 
 # pytest's assertion rewriting takes half a minute. Cache its bytecode, so that only the first process pays for it.
 sys.dont_write_bytecode = False
+# Without bytecode, every node and command of an unpacked release or a copied application would compile it again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 from hypothesis import HealthCheck, settings  # noqa: E402
 from hypothesis.internal.conjecture import providers  # noqa: E402
+from joserfc.jwk import RSAKey  # noqa: E402
 from nacl.pwhash import argon2id  # noqa: E402
 from typer import testing  # noqa: E402
 
@@ -47,6 +51,10 @@ testing._get_command = cache(testing._get_command)
 
 # Key stretching is slow by design, and tests reuse one passphrase, so cache the result.
 argon2id.kdf = cache(argon2id.kdf)
+
+# OpenSSL tests the primes of an imported RSA key, and hundreds of tests load the same signing key, so cache that too.
+_import_rsa_key = cache(lambda members, load=RSAKey.binding.import_private_key: load(json.loads(members)))
+RSAKey.binding.import_private_key = lambda members: _import_rsa_key(json.dumps(members))
 
 LONG_S = 300.0
 BROWSERS = "browsers"

@@ -19,6 +19,7 @@ LAPTOP: Final = 1200
 PHONE: Final = 390
 NARROWEST: Final = 320
 """Of 1280 pixels at 400 %: WCAG 1.4.10."""
+AXE: Final = WEB / "node_modules" / "axe-core" / "axe.min.js"
 AXED: Final = ((LAPTOP, "light"), (PHONE, "dark"))
 """Each width and each scheme once: axe takes a second for a page."""
 PATIENCE_MS: Final = 120_000
@@ -130,8 +131,8 @@ class Visitor:
     async def look(self, name: str) -> None:
         """Hold what is shown against the rules for everybody's eyes, in the light and in the dark, on a laptop and on a
         phone; and take pictures, where somebody wants them."""
-        axe = await asyncio.to_thread((WEB / "node_modules" / "axe-core" / "axe.min.js").read_text, "utf-8")
-        await self.page.evaluate(axe)
+        if not await self.page.evaluate("() => 'axe' in window"):
+            await self.page.evaluate(await asyncio.to_thread(AXE.read_text, "utf-8"))
         for scheme in ("light", "dark"):
             await self.page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
             for width in (LAPTOP, PHONE):
