@@ -58,6 +58,6 @@ async def test_the_hl7v2_sender_parses_positive_and_negative_acknowledgements(da
         lines = await lines_of(java_command(HERE / "HapiSender.java", listener.port, *messages))
     finally:
         await listener.close()
-    # The listener stores a message of an unknown type whole, and accepts it with a warning.
-    assert lines == ["ACK AA 1 null", "ACK AA 2 null", "ACK AE 3 100", "ACK AA 4 200"]
+    # The listener rejects a message of an unsupported type.
+    assert lines == ["ACK AA 1 null", "ACK AA 2 null", "ACK AE 3 100", "ACK AR 4 200"]
     assert desk.road.one("Observation")["valueQuantity"]["value"] == 13.2

@@ -124,7 +124,9 @@ async def test_threads_follow_the_account_and_the_representation(consilium_clust
 async def test_the_team_answers_without_a_trace_on_the_chain_and_files_the_thread(consilium_cluster):
     cluster, patient = consilium_cluster, consilium_cluster.patient
     async with gateway_of(cluster, 0) as gateway:
-        nurse = await gateway.person("Noor Nurse", "messages.care-team", "messages.health-educator")
+        nurse = await gateway.person(
+            "Noor Nurse", "messages.care-team", "messages.health-educator", licensed=True
+        )
         outsider = await gateway.person("Otto Outside", "messages.care-team")
         members, _ = await sdk.teams.form(cluster.session(0), "care-team")
         await sdk.teams.admit(cluster.session(0), members, nurse.wallet.identity)
