@@ -145,6 +145,9 @@ class Backend(ABC):
             raise Refused(
                 "database.locked", f"{self.name}: all {CONNECTIONS_MAX} connections are busy"
             ) from None
+        except sa.exc.PendingRollbackError:
+            # A grouped call has caught the error of a lost connection, and the others or the commit have continued.
+            raise Refused("database.unreachable", f"{self.name}: the connection was lost") from None
         except sa.exc.DBAPIError as error:
             if (code := self._code_of(error)) is None:
                 raise

@@ -90,3 +90,22 @@ def test_a_repeated_statement_gives_the_same_results_and_errors(database):
             assert transaction.insert_new(ITEMS, [{"number": one, "is_odd": True} for one in (1, 3)]) == 0
         with pytest.raises(sa.exc.IntegrityError):
             add(database, 1)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("database_url", ["postgresql"], indirect=True)
+async def test_a_connection_that_is_lost_while_a_call_fails_is_reported_as_an_outage(database, postgresql):
+    """The call's rollback is the first to notice the loss, so the group goes on to its commit."""
+    database.prepare(SCHEMA)
+
+    def lose_connection_and_fail():
+        with database.write() as transaction:
+            pid = transaction.execute(sa.text("SELECT pg_backend_pid()")).scalar()
+            postgresql.execute(f"SELECT pg_terminate_backend({pid}, 60000)")
+            raise Refused("receiving.taken_over")
+
+    calls = [database.write_grouped(add, database, 1), database.write_grouped(lose_connection_and_fail)]
+    errors = await asyncio.gather(*calls, return_exceptions=True)
+    assert [getattr(error, "code", error) for error in errors] == ["database.unreachable"] * 2
+    await database.write_grouped(add, database, 2)
+    assert numbers(database) == [2]
