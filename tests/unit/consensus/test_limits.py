@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from fractions import Fraction
+from pathlib import Path
 from types import ModuleType
 
 import pytest
@@ -54,14 +55,10 @@ def test_every_limit_has_the_value_that_the_document_gives(module: ModuleType, t
 
 @pytest.mark.parametrize("module", [limits, driver, inbox, lagging_peers, weight])
 def test_every_limit_is_documented(module: ModuleType) -> None:
-    written = re.findall(r"^([A-Z][A-Z_]+): Final", (PROJECT / _path(module)).read_text(), flags=re.MULTILINE)
+    written = re.findall(r"^([A-Z][A-Z_]+): Final", Path(module.__file__).read_text(), flags=re.MULTILINE)
     assert written
     whole = documented(OF_THE_MACHINE) | documented(OF_THE_HOST)
     assert {name for name in written if name.endswith(("_MAX", "_MS", "_HEIGHTS"))} <= set(whole)
-
-
-def _path(module: ModuleType) -> str:
-    return "/".join(module.__name__.split(".")[1:]) + ".py"
 
 
 def test_a_network_that_chooses_nothing_has_these_limits() -> None:

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from consilium.appkit.cli import inputs, signing
 from consilium.appkit.cli.inputs import PASSPHRASE_VARIABLE
-from consilium.applications.accounts import hooks
+from consilium.appkit.hooks import EARNING_KEY
 from consilium.applications.accounts.tests.bank import fund as pay_out
 from consilium.applications.rewards import client, contract
 from consilium.applications.rewards.cli.commands import app
@@ -217,7 +217,8 @@ def test_a_file_is_no_slip_whatever_it_is_called() -> None:
 
 def test_other_applications_say_what_else_people_earn_by(monkeypatch: pytest.MonkeyPatch) -> None:
     key = codes.attendance_key(CAME)
-    monkeypatch.setattr(hooks, "earning_key", lambda text: key if text == "a visit" else None, raising=False)
+    providers = [*EARNING_KEY.providers(), lambda text: key if text == "a visit" else None]
+    monkeypatch.setattr(EARNING_KEY, "providers", lambda: iter(providers))
     here = node(admitted, came)
     by_visit = here.run(app, "earn", ADA.code, "a visit")
     assert by_visit["code"] == here.run(app, "earn", ADA.code, key.seed.hex())["code"]
