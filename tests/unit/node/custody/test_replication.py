@@ -85,7 +85,9 @@ async def test_damage_is_found_by_the_sweep_and_repaired(chain: Chain, nodes: li
 @pytest.mark.parametrize(
     "lie",
     [
-        lambda piece: EnvelopePiece(piece.digest, piece.piece, piece.size, piece.data[:-1] + b"!"),
+        lambda piece: EnvelopePiece(
+            piece.digest, piece.piece, piece.size, piece.data[:-1] + bytes([piece.data[-1] ^ 1])
+        ),
         lambda piece: EnvelopePiece(piece.digest, piece.piece, piece.size, piece.data[:-1]),
         lambda piece: EnvelopePiece(piece.digest, piece.piece, 5, b"12345"),
         lambda piece: EnvelopePiece(piece.digest, piece.piece, 2**36, piece.data),
