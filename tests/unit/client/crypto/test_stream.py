@@ -218,7 +218,7 @@ def drain(begun: stream.StreamDecryptor, sealed_bytes: bytes) -> None:
 def test_an_opening_refuses_what_open_stream_refuses() -> None:
     payload = bytes(200_000)
     raw = sealed(payload)
-    for damaged in (raw[:-1] + b"?", raw + b"?", raw[:30] + b"?" + raw[31:]):
+    for damaged in (raw[:-1] + bytes([raw[-1] ^ 1]), raw + b"?", raw[:30] + bytes([raw[30] ^ 1]) + raw[31:]):
         begun = opening(len(payload), raw)
         with pytest.raises(Refused):
             drain(begun, damaged[stream.STREAM_HEADER_BYTES :])

@@ -74,7 +74,7 @@ async def test_damage_is_found_by_the_sweep_and_repaired(chain: Chain, nodes: li
     chain.anchor(1, sealed(1))
     await rounds(author, custodian)
     key, raw = next(iter(custodian.store.iterate(schema.PIECE)))
-    custodian.store.write([(key, raw[:-1] + b"!")], sync=True)
+    custodian.store.write([(key, raw[:-1] + bytes([raw[-1] ^ 1]))], sync=True)
     await rounds(custodian)
     assert custodian.vault.get(digest) == sealed(1)
     author.store.write([(schema.ENVELOPE + digest, b"damaged")], sync=True)

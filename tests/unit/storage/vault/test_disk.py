@@ -207,7 +207,7 @@ def test_a_bad_copy_does_not_damage_a_good_one_and_a_good_one_repairs(streaming:
     digest = digest_of(LARGE)
     pour(streaming, LARGE)
     with pytest.raises(Refused):
-        pour(streaming, LARGE[:-1] + b"!", digest)
+        pour(streaming, LARGE[:-1] + bytes([LARGE[-1] ^ 1]), digest)
     assert streaming.get(digest) == LARGE
     key, _ = list(streaming._store.iterate(schema.PIECE))[1]
     streaming._store.write([(key, b"damaged")], sync=True)

@@ -155,7 +155,13 @@ def test_what_somebody_else_changed_in_the_bucket_is_found_out(vault: S3Vault, b
     for envelope in (SMALL, LARGE):
         digest = digest_of(envelope)
         pour(vault, envelope)
-        for altered in (envelope[:-1], envelope + b"!", envelope[:-1] + b"?", b"?" + envelope[1:], b""):
+        for altered in (
+            envelope[:-1],
+            envelope + b"!",
+            envelope[:-1] + bytes([envelope[-1] ^ 1]),
+            bytes([envelope[0] ^ 1]) + envelope[1:],
+            b"",
+        ):
             bucket.put({name_of(digest): altered})
             with pytest.raises(Refused) as refused:
                 vault.get(digest)

@@ -120,7 +120,9 @@ async def test_who_may_not_enter_is_told_why(network: Network) -> None:
 
     good = asked(network, SAY, b"?")
     assert await refused(asked(network, SAY, b"?", key=SigningKey(bytes(32)))) == "rooms.not_yours"
-    assert await refused(asked(network, SAY, b"?", thing=thing[:-1] + b"?")) == "rooms.unknown"
+    assert (
+        await refused(asked(network, SAY, b"?", thing=thing[:-1] + bytes([thing[-1] ^ 1]))) == "rooms.unknown"
+    )
     assert await refused(asked(network, SAY, b"?", thing=thing[:-1])) == "rooms.unknown"
     assert await refused(good, text=b"!") == "rooms.bad_signature"
     assert await refused(asked(network, HEAR, b"?")) == "rooms.bad_signature"
