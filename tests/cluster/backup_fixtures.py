@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import sys
 from typing import Any
+
+from tests import preloaded
 
 COMMAND_TIMEOUT_S = 60.0
 
 
 async def consilium(*arguments: str) -> tuple[int, Any]:
     process = await asyncio.create_subprocess_exec(
-        sys.executable,
-        "-m",
-        "consilium.cli.main",
+        preloaded.console_script(),
         *arguments,
         "--json",
         stdout=asyncio.subprocess.PIPE,

@@ -3,8 +3,6 @@
 import asyncio
 import os
 import shutil
-import sys
-from pathlib import Path
 
 import aiohttp
 from typer.testing import CliRunner
@@ -12,6 +10,7 @@ from typer.testing import CliRunner
 from consilium.cli.context.nodes import target
 from consilium.cli.main import app
 from consilium.ledger.errors import Refused
+from tests import preloaded
 from tests.cluster.founded_network import WITHIN_S
 from tests.cluster.runbook_fixtures import blocks
 
@@ -37,7 +36,7 @@ class Operators:
                 env={
                     **os.environ,
                     "COLUMNS": "400",
-                    "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+                    "PATH": preloaded.search_path(),
                 },
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=asyncio.subprocess.PIPE,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import sys
 from pathlib import Path
 
 import aiohttp
@@ -13,6 +12,7 @@ import pytest
 
 from consilium.cli.identity.keys import NEW_VARIABLE
 from consilium.testkit.local_cluster import LocalCluster
+from tests import preloaded
 from tests.architecture.rules import PROJECT
 from tests.cluster.server_room import CLOCK_FILE
 
@@ -86,7 +86,7 @@ class Operator:
                 **os.environ,
                 **TYPED,
                 "COLUMNS": "300",
-                "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+                "PATH": preloaded.search_path(),
             },
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,

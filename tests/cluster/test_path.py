@@ -18,6 +18,7 @@ import pytest
 from consilium.ingest.validation.bundle import parse_bundle
 from consilium.testkit.synthetic.labelled import generate_labelled
 from consilium.testkit.synthetic.patients import generate_bundle
+from tests import preloaded
 from tests.cluster.founded_network import wait_visible
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
@@ -33,8 +34,9 @@ TIMEOUT_S = 100.0
 class Terminal:
     """Runs commands in a folder. What `run` returns is what the command printed as JSON."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, program: list[str]) -> None:
         self.folder = folder
+        self._program = program
         self.nodes: list[Path] = []
         """The running nodes. A command at one of them waits until it has the previous command's block."""
 
@@ -48,7 +50,7 @@ class Terminal:
 
     def type(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [*COMMAND, *arguments],
+            [*self._program, *arguments],
             cwd=self.folder,
             env=ENVIRONMENT,
             capture_output=True,
@@ -59,8 +61,10 @@ class Terminal:
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    here = Terminal(tmp_path)
+def terminal(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Terminal]:
+    """Provide a terminal. The smoke test starts every command and node in a new interpreter, as a user does."""
+    is_smoke_test = request.node.get_closest_marker("smoke") is not None
+    here = Terminal(tmp_path, COMMAND if is_smoke_test else [str(preloaded.console_script())])
     yield here
     if (tmp_path / "demo").exists():
         here.run("cluster", "stop", "demo")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -21,6 +20,7 @@ from consilium.cli.demo.roles.state import DemoState, RoleState
 from consilium.client.wallet import Wallet
 from consilium.ledger.errors import Refused
 from consilium.testkit.cluster import processes
+from tests import preloaded
 from tests.portal.at_work import endpoint_with
 from tests.portal.demo import wait_for_login
 from tests.portal.visitor import Visitor
@@ -55,7 +55,7 @@ FIRST_SCREENS = {
 
 
 def consilium(*arguments: str) -> str:
-    command = [str(Path(sys.executable).parent / "consilium"), *arguments]
+    command = [preloaded.console_script(), *arguments]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
