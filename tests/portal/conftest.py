@@ -21,6 +21,15 @@ from tests.portal.visitor import Visitor
 
 NAMES = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 """The first is Chromium without its windows and menus, which cost much and are not looked at."""
+V8_FLAGS = (
+    "--no-turbofan",
+    "--no-flush-bytecode",
+    "--no-memory-reducer",
+    "--single-threaded-gc",
+    "--min-semi-space-size=32",
+    "--initial-old-space-size=256",
+)
+"""A page lives for seconds, so V8's top compiler and frequent garbage collections cost more than they save."""
 QUIET = (
     "--disable-background-networking",
     "--disable-component-update",
@@ -28,8 +37,11 @@ QUIET = (
     "--disable-quic",
     "--disable-sync",
     "--no-first-run",
+    "--in-process-gpu",
+    "--enable-features=NetworkServiceInProcess2",
+    f"--js-flags={' '.join(V8_FLAGS)}",
 )
-"""A browser under test talks to the page's node and to nobody else."""
+"""A browser under test talks only to the page's node, and uses little CPU time."""
 
 
 @pytest.fixture(scope="session")

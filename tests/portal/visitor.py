@@ -30,6 +30,9 @@ PROBE: Final = "/?intercepted"
 """The server answers this address with its home page, so a probe that reaches it logs no error."""
 PICTURES: Final = "CONSILIUM_SCREENSHOTS"
 """A folder for pictures of every page that the tests look at; none are made without."""
+SAVE_DATA: Final = "Object.defineProperty(navigator.connection, 'saveData', { value: true })"
+POLL_MS: Final = 50
+"""By default, `wait_for_function` polls on every animation frame, which makes the browser draw 60 frames a second."""
 STOPPED_ENDPOINTS: Final[set[str]] = set()
 """The origins of the endpoints that tests have finished with. A chart that is still open keeps polling its endpoint."""
 
@@ -45,6 +48,7 @@ class Visitor:
         self.complaints: list[str] = []
         self._folder = folder
         self._cluster: Any = None
+        self._saves_data = False
         page.set_default_timeout(PATIENCE_MS)
         page.on("console", self._heard)
         page.on("pageerror", lambda error: self.complaints.append(str(error)))
@@ -71,6 +75,15 @@ class Visitor:
         other.complaints = self.complaints
         return other
 
+    async def save_data(self) -> None:
+        """Turn on the browser's data saver for the next navigation, so that the portal does not prefetch its pages.
+
+        Prefetching takes more than a hundred requests after each login.
+        """
+        if not self._saves_data:
+            self._saves_data = True
+            await self.page.add_init_script(SAVE_DATA)
+
     async def go(self, cluster: Any, node: int = 0) -> None:
         """Open the portal of a node, once that node shows everything that has been written."""
         self._cluster = cluster
@@ -78,6 +91,7 @@ class Visitor:
         address = cluster.clients[node].urls[0].removesuffix("/rpc").replace("127.0.0.1", "localhost")
         if port := cluster.nodes[node].config().rpc.portal_port:
             address = f"http://localhost:{port}"
+        await self.save_data()
         await self.page.goto(address)
         await self.page.locator("h1").wait_for()
 
@@ -112,7 +126,7 @@ class Visitor:
     async def loaded(self) -> None:
         """Until nothing on the page says that it is busy."""
         await self.page.locator(".page[data-shown]").wait_for(state="attached")
-        await self.page.wait_for_function("() => !document.querySelector('.busy')")
+        await self.page.wait_for_function("() => !document.querySelector('.busy')", polling=POLL_MS)
 
     async def intercept(self, pattern: str, handler: Callable[[Route], object]) -> None:
         """Add a route to the open page, and wait until the browser applies it.
@@ -136,6 +150,8 @@ class Visitor:
         for scheme in ("light", "dark"):
             await self.page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
             for width in (LAPTOP, PHONE):
+                if (width, scheme) not in AXED and not os.environ.get(PICTURES):
+                    continue
                 await self.page.set_viewport_size({"width": width, "height": 900})
                 await self._picture(f"{name}-{width}-{scheme}")
                 if (width, scheme) not in AXED:
@@ -149,7 +165,7 @@ class Visitor:
         await self.page.set_viewport_size({"width": NARROWEST, "height": 900})
         try:  # a plot takes the new width a moment later
             await self.page.wait_for_function(
-                "(width) => document.documentElement.scrollWidth <= width", arg=NARROWEST
+                "(width) => document.documentElement.scrollWidth <= width", arg=NARROWEST, polling=POLL_MS
             )
         except PlaywrightTimeout:
             raise AssertionError(f"{name} is too wide") from None

@@ -11,6 +11,9 @@ import { useNamesOf } from "./parts/people.ts";
 import "./parts/refusal.js";
 import "./parts/whose.js";
 
+/** Returns whether the browser asks sites to save data. The portal then loads only the pages that the reader opens. */
+const savesData = () => Boolean(/** @type {any} */ (navigator).connection?.saveData);
+
 class Place extends Part {
   static properties = {
     pages: { attribute: false }, page: { attribute: false }, path: { attribute: false }, session: { attribute: false }, home: { attribute: false },
@@ -69,7 +72,8 @@ class Place extends Part {
 
   updated(changed) {
     // One person's records must never stand under another person's name.
-    if (changed.has("patient")) this.querySelector(".page").replaceChildren();
+    // A page that was not prefetched takes a moment to load, and the previous page must not appear under its heading.
+    if (changed.has("patient") || (changed.has("page") && savesData())) this.querySelector(".page").replaceChildren();
     if (["page", "path", "session", "patient"].some((one) => changed.has(one))) this.#show();
   }
 
@@ -105,7 +109,7 @@ class Place extends Part {
     place.replaceChildren(element);
     for (const [name, one] of this.#seen) if (!one.last && one !== element) this.#seen.delete(name); // with all that it read
     place.dataset.shown = page.name;
-    for (const one of this.pages) one.load().catch(() => {}); // while the node is there
+    if (!savesData()) for (const one of this.pages) one.load().catch(() => {}); // while the node is there
   }
 }
 customElements.define("cs-place", Place);
