@@ -5,8 +5,10 @@ Windows are short and many: LevelDB cuts its log into blocks of 32 KiB, and a wi
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from consilium.client.crypto import group, wrapping
@@ -19,6 +21,9 @@ from consilium.storage import schema
 WINDOW_BYTES = 40
 WINDOWS_MAX = 200
 VAULT, SHARES = 1, 2
+WORD_BYTES = 8
+STRIDE_BYTES = 32
+"""The search samples one word of a file at this interval. A window of WINDOW_BYTES always covers a sampled word."""
 
 
 @dataclass(frozen=True)
@@ -37,10 +42,22 @@ class Needles:
                 raw = path.read_bytes()
             except FileNotFoundError:  # a running store replaces its files
                 continue
-            for name, windows in self.windows.items():
-                if any(window in raw for window in windows):
-                    hits.setdefault(name, []).append(str(path.relative_to(folder)))
+            for name in self.found_in(raw):
+                hits.setdefault(name, []).append(str(path.relative_to(folder)))
         return hits
+
+    def found_in(self, raw: bytes) -> list[str]:
+        """Return the names that have a window in these bytes.
+
+        Thousands of searches through each file would be slow, so one pass first rules out most windows.
+        """
+        words = memoryview(raw)[: len(raw) - len(raw) % WORD_BYTES].cast("Q")
+        sampled = set(words[:: STRIDE_BYTES // WORD_BYTES])
+        return [
+            name
+            for name, windows in self.windows.items()
+            if any(_may_occur(window, sampled) and window in raw for window in windows)
+        ]
 
     def names(self) -> set[str]:
         return set(self.windows)
@@ -50,6 +67,18 @@ class Needles:
 
     def joined(self, other: Needles) -> Needles:
         return Needles({**self.windows, **other.windows})
+
+
+def _may_occur(window: bytes, sampled: set[int]) -> bool:
+    return len(window) < STRIDE_BYTES + WORD_BYTES - 1 or not sampled.isdisjoint(_leading_words(window))
+
+
+@lru_cache(maxsize=20_000)
+def _leading_words(window: bytes) -> frozenset[int]:
+    """Return the words that begin in the first STRIDE_BYTES of a window."""
+    return frozenset(
+        int.from_bytes(window[start : start + WORD_BYTES], sys.byteorder) for start in range(STRIDE_BYTES)
+    )
 
 
 def windows_of(raw: bytes) -> list[bytes]:

@@ -96,6 +96,17 @@ async def prove(session: Session, erasure: bytes, cluster: LocalCluster) -> Cert
     return await asyncio.to_thread(verify_certificate, raw, cluster.genesis)
 
 
+@pytest.mark.parametrize(
+    "size", [16, needles.WINDOW_BYTES - 2, needles.WINDOW_BYTES - 1, needles.WINDOW_BYTES]
+)
+def test_the_search_finds_a_window_at_every_offset(size: int) -> None:
+    window = bytes(range(1, size + 1))
+    sought = Needles({"present": [window], "absent": [window[:-1] + b"\xff"]})
+    for offset in range(2 * needles.STRIDE_BYTES):
+        assert sought.found_in(bytes(offset) + window) == ["present"]
+    assert sought.found_in(b"") == []
+
+
 @pytest.mark.timeout(TEST_TIMEOUT_S)
 async def test_what_is_erased_is_gone_everywhere_and_stays_gone(tmp_path: Path) -> None:
     async with LocalCluster(nodes=4) as cluster:
