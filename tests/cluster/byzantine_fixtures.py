@@ -16,26 +16,26 @@ from consilium.testkit.local_cluster import LocalCluster
 PROCESS = Path(__file__).with_name("byzantine.py")
 
 
-def is_first_primary(node: NodeFolder) -> bool:
-    """Whether height 1 is this node's to propose: the first in the order of keys."""
+def turn_of(node: NodeFolder) -> int:
+    """Return the node's position in the rotation of primaries. The node at position 0 proposes height 1."""
     genesis = ceremony.read_genesis(node.config().genesis_path)
-    return genesis.validator_set.keys[0] == node.card().node_key
+    return genesis.validator_set.keys.index(node.card().node_key)
 
 
-def with_liar(kind: str, settings: Mapping[str, Mapping[str, Any]] | None = None) -> LocalCluster:
-    """Four nodes, of which the first primary lies from its start on; the others are the product."""
+def with_liar(
+    kind: str, settings: Mapping[str, Mapping[str, Any]] | None = None, turn: int = 0
+) -> LocalCluster:
+    """Return a cluster of four nodes, in which the primary of this turn lies from its start."""
 
     def program(node: NodeFolder) -> Sequence[str]:
-        return (sys.executable, str(PROCESS), kind) if is_first_primary(node) else PROGRAM
+        return (sys.executable, str(PROCESS), kind) if turn_of(node) == turn else PROGRAM
 
-    return LocalCluster(
-        4, settings=settings, program=program, waits_for=lambda node: not is_first_primary(node)
-    )
+    return LocalCluster(4, settings=settings, program=program, waits_for=lambda node: turn_of(node) != turn)
 
 
-def sides(cluster: LocalCluster) -> tuple[int, list[int]]:
+def sides(cluster: LocalCluster, turn: int = 0) -> tuple[int, list[int]]:
     """The liar, and the honest ones."""
-    liar = next(node.index for node in cluster.nodes if is_first_primary(node))
+    liar = next(node.index for node in cluster.nodes if turn_of(node) == turn)
     return liar, [index for index in range(cluster.size) if index != liar]
 
 

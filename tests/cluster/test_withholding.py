@@ -29,6 +29,8 @@ from tests.cluster.load import Load, until
 
 TURN_LEFT = PRIMARY_HEIGHTS - UNDECIDED_HEIGHTS_MAX
 """A turn must be this young for the rule to end it before the calendar does."""
+LIAR_TURN = 1
+"""The set-up uses too much of the first turn, so the first primary would have to wait for a whole rotation."""
 PATIENT_TIMERS = {"consensus": {"view_timeout_ms": 10_000, "view_timeout_max_ms": 20_000}}
 """A busy machine must not depose the liar for us."""
 RAW = b'{"resourceType": "Observation"}'
@@ -59,8 +61,8 @@ async def proposers(cluster: LocalCluster, asked: int, first: int, last: int) ->
 async def test_a_revocation_that_a_primary_withholds_is_decided_all_the_same(
     measured: Callable[[str, object], None],
 ) -> None:
-    async with with_liar("withholding", PATIENT_TIMERS) as cluster:
-        liar, honest = sides(cluster)
+    async with with_liar("withholding", PATIENT_TIMERS, LIAR_TURN) as cluster:
+        liar, honest = sides(cluster, LIAR_TURN)
         custodian, other, reader = honest
         ada = Wallet.create("Ada", "patient")
         await records.enrol(cluster.session(custodian), "patient", ada)
