@@ -18,22 +18,24 @@ from consilium.contracts.network.rules import SHARED, Rules
 from consilium.ledger import codec
 from consilium.ledger.errors import Refused
 from consilium.ledger.transaction import Operation
+from consilium.node.consensus.rule_watch import SILENT_BEFORE_MS
 from consilium.node.membership.genesis import ceremony
 from consilium.node.stores.disk import request_staging
 from consilium.testkit.cluster.folder import NodeFolder
-from consilium.testkit.cluster.processes import LOG_FILE
+from consilium.testkit.cluster.processes import LOG_FILE, PROGRAM
 from consilium.testkit.local_cluster import LocalCluster
-from tests.cluster.load import Load
+from tests.cluster.load import Load, until
 from tests.cluster.newcomers import until_base
 from tests.cluster.upgrade_fixtures import forget_later_sections, node_of
-from tests.copying import PROJECT, program_with, released
+from tests.copying import program_with, released
 
 NAME = "remedy"
 """What the new application is called: recovery, copied."""
 LEFT_BEHIND = 3
-NOTICE_MS = 20_000
+NOTICE_MS = SILENT_BEFORE_MS
+"""The node that is left behind stops voting as soon as the others are ready. The test then advances the clock."""
 WAIT_S = 120.0
-PAUSE_S = 0.3
+PAUSE_S = 1.0
 """Between two transactions at a node: the load lasts for minutes, and leaves the cores to nodes that start."""
 
 pytestmark = pytest.mark.timeout(600)
@@ -53,8 +55,8 @@ async def test_a_network_of_the_first_release_learns_an_application(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, measured: Callable[[str, object], None]
 ) -> None:
     monkeypatch.setattr(ceremony, "first_rules", list)  # founded as the first release founded
-    old, new = node_of(released(tmp_path / "old")), node_of(program_with(tmp_path / "new", NAME))
-    without = node_of(PROJECT / "src")
+    old = node_of(released(tmp_path / "old"))
+    new = node_of(program_with(tmp_path / "new", NAME), precompile=False)
     programs: dict[int, Sequence[str]] = dict.fromkeys(range(4), old)
 
     def program(node: NodeFolder) -> Sequence[str]:
@@ -67,7 +69,7 @@ async def test_a_network_of_the_first_release_learns_an_application(
         async with Load(cluster, range(3), PAUSE_S) as load:
             await load.more(20, WAIT_S)
             for index in range(4):
-                programs[index] = without if index == LEFT_BEHIND else new
+                programs[index] = PROGRAM if index == LEFT_BEHIND else new
                 await cluster.restart(index, WAIT_S)
                 await load.more(10, WAIT_S)
             assert await in_force(cluster) == (Rules("recovery", 1), Rules(SHARED, 1))
@@ -118,8 +120,9 @@ async def switch_on(cluster: LocalCluster, load: Load) -> None:
         await rules.switch(cluster.session(index), NAME, 1, from_ms)
     while not (await cluster.clients[LEFT_BEHIND].status())["rules"]["missing"]:
         await load.more(1, WAIT_S)
-    while await cluster.session(0).tip_ms() < from_ms:
-        await load.more(1, WAIT_S)
+    log = cluster.nodes[LEFT_BEHIND].path / LOG_FILE
+    await until(lambda: "rules.stops_voting" in log.read_text(encoding="utf-8"), WAIT_S)
+    await cluster.pass_time(seconds=NOTICE_MS / 1000, nodes=range(3), timeout_s=WAIT_S)
     await load.more(5, WAIT_S)
 
 

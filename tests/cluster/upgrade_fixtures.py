@@ -11,10 +11,13 @@ from consilium.config.layout import CONFIG_FILE
 from consilium.testkit.cluster.folder import NodeFolder
 
 
-def node_of(source: Path) -> tuple[str, ...]:
-    """Runs a node on the program that lies there, which is compiled once for all nodes."""
+def node_of(source: Path, *, precompile: bool = True) -> tuple[str, ...]:
+    """Return the command that runs a node on the program in this folder.
+
+    Nodes that start together would each compile the program. Pass `precompile=False` if they start one at a time.
+    """
     for package in (source / "consilium").iterdir():
-        if package.is_dir():
+        if precompile and package.is_dir():
             compileall.compile_dir(package.resolve(), quiet=2)
     program = (
         f"import sys; sys.path.insert(0, {str(source)!r}); from consilium.node.cli.main import run; run()"
